@@ -38,6 +38,7 @@ from kvshim.backup.layout.names import (
     cluster_folder,
     cluster_named,
 )
+from kvshim.backup.layout.times import latest_time
 
 FILE_ENTRIES_MAX: Final = 2_000
 """The most entries in a file of changes, which bounds how far a listing must look back."""
@@ -143,6 +144,17 @@ class Timeline:
     def begins_ms(self) -> int:
         """The earliest point in time that can be restored."""
         return self.full_backups[0].name.time_ms if self.full_backups else self.name.begun_ms
+
+    @property
+    def restore_point_ms(self) -> int:
+        """The time to report for `end`, whose own is the highest that any member's clock gave.
+
+        Needs a full backup, and the window that `timeline` lists.
+        """
+        times_ms = [file.time_ms for file in self.since(self.full_backups[-1].index)[-1:]]
+        if times_ms and self.idle is not None and self.idle.index == self.end.entry.index:
+            times_ms.append(max(times_ms[0], self.idle.time_ms))
+        return latest_time([self.end.time_ms, *times_ms])
 
     @property
     def first_index(self) -> int:

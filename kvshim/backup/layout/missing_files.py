@@ -38,7 +38,7 @@ def missing_files(history: History, runs: Mapping[TimelineName, Sequence[Run]]) 
             f"{timeline.folder}"
             for lost in lost_entries(timeline, runs[timeline.name], history.pruned_index)
         )
-    at, time_ms = history.latest.end
+    at, time_ms = history.latest.end.entry, history.latest.restore_point_ms
     if any(
         not timeline.full_backups and timeline.newest.index > at.index
         for timeline in history.timelines

@@ -8,6 +8,7 @@ from typing import Annotated, Final
 
 from kvshim.backup.layout.markers import HistoryId
 from kvshim.backup.layout.names import EntryName, TimelineName, cluster_folder
+from kvshim.backup.layout.times import latest_time
 from kvshim.base.json_values import Key
 from raft.core.types import Compacted
 from raft.interface import Index
@@ -39,6 +40,13 @@ class Position:
     verified_ms: Annotated[int, Key("proved_ms")] = 0
     manifest: str = ""
     """The file that marks the newest full backup as complete."""
+
+    @property
+    def restore_point_ms(self) -> int:
+        """The latest time that can be restored. A full backup may arrive before its changes."""
+        if self.at.index > self.full_backup_index:
+            return latest_time([self.full_backup_ms, self.time_ms])
+        return max(self.full_backup_ms, self.time_ms)
 
     def folder(self, cluster_id: int) -> str:
         """The timeline's folder in the destination."""

@@ -41,7 +41,7 @@ class Restorable:
     @classmethod
     def of(cls, history: History) -> Self:
         timeline = history.latest
-        at, time_ms = timeline.end
+        at, time_ms = timeline.end.entry, timeline.restore_point_ms
         has_gap = history.newest.index > at.index
         dismissal = timeline.folder + history.dismissal.file
         return cls(

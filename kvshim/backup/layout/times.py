@@ -1,13 +1,23 @@
-"""Times as the backup commands print them, in a form that `restore --at` accepts. Pure."""
+"""The times of restore points, printed in a form that `restore --at` accepts. Pure."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from kvshim.base.text import utc
 
 STEP_BACK_MS_MAX: Final = 5_000
 """A clock that goes back by more has shown times twice. Less is within a restore's precision."""
+
+
+def latest_time(times_ms: Sequence[int]) -> int:
+    """The restore point of a state, from the times of its parts in the order of the log.
+
+    A time that is well after the last one came from another clock, and would promise writes that
+    the state may lack.
+    """
+    return max(each for each in times_ms if each <= times_ms[-1] + STEP_BACK_MS_MAX)
 
 
 def format_time(time_ms: int) -> str:

@@ -94,7 +94,7 @@ async def _surplus(destination: Destination, history: History, after: int) -> st
 
     By the names of files, which need no key. Some entries do not raise the revision.
     """
-    last, end_ms = history.latest.end
+    last, end_ms = history.latest.end.entry, history.latest.restore_point_ms
     if not 0 < after < last.index:
         return ""
     files = (await catalog.with_changes(destination, history.latest, after, after)).changes

@@ -31,6 +31,7 @@ from kvshim.backup.layout.changes import Changes, TimeMark, decode_changes
 from kvshim.backup.layout.encryption import Cipher, KeyFileError
 from kvshim.backup.layout.manifest import Manifest, manifest_of
 from kvshim.backup.layout.names import FULL_BACKUPS, ChangesName, EntryName
+from kvshim.backup.layout.times import latest_time
 from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError, StorageError
 from kvshim.base.version import FORMAT_VERSION
@@ -409,7 +410,7 @@ class _ReplayRun:
             problem = self._problem or f"entry {at.index + 1} is missing"
         elif self._revision is not None and not self.finished:
             problem = self._problem
-        return ReplayResult(at, at.index - self._first, max(reached, default=0), problem)
+        return ReplayResult(at, at.index - self._first, latest_time(reached or [0]), problem)
 
 
 def discontinuity(at: EntryName, name: ChangesName, changes: Changes) -> str:

@@ -19,7 +19,7 @@ from kvshim.backup.layout.encryption import Cipher, KeyFileError, Keyring
 from kvshim.backup.layout.histories import History, read_histories, relatives, replaced_by
 from kvshim.backup.layout.manifest import Manifest
 from kvshim.backup.layout.markers import Predecessor
-from kvshim.backup.layout.times import format_moment
+from kvshim.backup.layout.times import format_moment, latest_time
 from kvshim.backup.restore.rebuild import (
     DamagedBackup,
     DamagedChanges,
@@ -247,7 +247,7 @@ class RestorePlan:
             return
         if not window.leads(backup.index, self.target.index):
             chain = window.since(backup.index)
-            time_ms = max([backup.name.time_ms, *(file.time_ms for file in chain)])
+            time_ms = latest_time([backup.name.time_ms, *(file.time_ms for file in chain)])
             missing = "; ".join(problems) or "a file of incremental changes is missing"
             raise IncompleteBackup(
                 missing, time_ms, chain[-1].last.index if chain else backup.index

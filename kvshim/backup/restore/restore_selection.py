@@ -80,7 +80,7 @@ async def describe(destination: Destination, history: History, histories: Sequen
     latest = history.latest
     line = (
         f"--cluster {history.label}: {format_start(history.full_backups[0][1].name.time_ms)} to"
-        f" {format_time(latest.end.time_ms)}"
+        f" {format_time(latest.restore_point_ms)}"
     )
     if contents := await contents_of(destination, history):
         line += f", {contents}"

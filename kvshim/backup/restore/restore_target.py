@@ -52,7 +52,7 @@ class TimeSeenTwice(BackupNotFound):
 def newest_target(history: History) -> RestoreTarget:
     """The newest state that can be restored."""
     timeline = history.latest
-    at, time_ms = timeline.end
+    at, time_ms = timeline.end.entry, timeline.restore_point_ms
     missing = ""
     if history.newest.index > at.index:
         missing = (

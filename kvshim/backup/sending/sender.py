@@ -107,7 +107,7 @@ class BackupSender:
             key=self._destination.key,
             interval_seconds=self.progress.config.send_interval_s,
             lag_seconds=round(self.lag_seconds(), 1),
-            sent_ms=0 if known is None else max(known.time_ms, known.full_backup_ms),
+            sent_ms=0 if known is None else known.restore_point_ms,
             full_backup_ms=0 if known is None else known.full_backup_ms,
             verified_ms=0 if known is None else known.verified_ms,
             awaits_full_backup=known is not None and not has_full_backup,

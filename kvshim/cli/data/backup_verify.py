@@ -84,7 +84,7 @@ def _selected(
 def _check_age(history: History, options: VerifyOptions, result: _Result) -> None:
     if not history.restorable_timelines:
         return
-    newest_ms = history.latest.end.time_ms
+    newest_ms = history.latest.restore_point_ms
     age_ms = int(time.time() * 1000) - newest_ms
     result.newest, result.age_seconds = format_time(newest_ms), age_ms // 1000
     if options.max_age_ms is not None and age_ms > options.max_age_ms:

@@ -9,10 +9,11 @@ import pytest
 from kvshim.backup.layout.encryption import Keyring
 from kvshim.backup.layout.markers import Mark, Predecessor
 from kvshim.backup.layout.names import MANIFEST, PREDECESSOR, cluster_folder
+from kvshim.backup.layout.restorable import Restorable
 from kvshim.backup.layout.times import format_start, format_time
 from kvshim.backup.restore.restore_plan import IncompleteBackup, RestorePoint, plan_restore
 from kvshim.backup.restore.restore_selection import BackupNotFound, SeveralClusters
-from tests.backup.generated_backups import DAY, Writer, ms_at
+from tests.backup.generated_backups import DAY, HOUR, Writer, ms_at
 from tests.backup.memory_destination import MemoryDestination
 from tests.support.messages import pattern, says, wording
 
@@ -272,6 +273,36 @@ async def test_clock_that_jumped_hides_no_backups(place, old):
     old.begin().run().gap(1000 * DAY + 100).run()
     assert await chosen(place, 5) == (0xA, 6)
     assert await chosen(place) == (0xA, 37)
+
+
+def copy_by_a_clock_ahead(writer, seconds):
+    """As `kvshim backup now` on a member that does not send the changes."""
+    replace(writer, seconds=writer.seconds + seconds).copy()
+
+
+@pytest.mark.parametrize("ahead", [30, 3 * HOUR, 700 * DAY])
+async def test_full_backup_with_a_clock_ahead_does_not_date_later_changes(place, old, ahead):
+    copy_by_a_clock_ahead(old, ahead)
+    old.changes()
+    target = (await plan(place)).target
+    assert (target.index, target.time_ms) == (17, ms_at(16))
+    assert Restorable.of(target.history).time_ms == ms_at(16)
+    old.idle(10)
+    assert (await plan(place)).target.time_ms == ms_at(26)
+
+
+async def test_last_upload_of_a_member_with_a_clock_ahead_does_not_date_later_changes(place, old):
+    """Each member uploads the last changes when it stops, and the sender sends them again."""
+    replace(old, seconds=old.seconds + 3 * HOUR).changes(entries=2)
+    old.run()
+    target = (await plan(place)).target
+    assert (target.index, target.time_ms) == (25, ms_at(24))
+
+
+async def test_full_backup_dates_later_changes_whose_last_moment_is_just_before_it(place, old):
+    copy_by_a_clock_ahead(old, 2)
+    old.changes(seconds=1)
+    assert (await plan(place)).target.time_ms == ms_at(14)
 
 
 async def test_pin_names_its_cluster(place, old):

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from copy import copy as shallow_copy
 from dataclasses import replace
 from itertools import pairwise
 from unittest.mock import Mock
@@ -336,6 +337,16 @@ async def test_sender_whose_clock_is_ahead_deletes_nothing(pair):
     await pair.write()
     await pair.member.sender.back_up_now()
     assert kept <= {copy.index for each in await pair.timelines() for copy in each.full_backups}
+
+
+async def test_restore_point_is_not_that_of_an_earlier_full_backup_with_a_clock_ahead(pair):
+    await pair.write()
+    sender, other = pair.member.sender, shallow_copy(pair.source)
+    other.timeline, other.time_ms = sender.progress.position.timeline, other.time_ms + 600_000
+    await other.copy()
+    await pair.write()
+    await async_wait_until(lambda: sender.report().full_backup_ms == other.time_ms, 30)
+    assert sender.report().sent_ms <= pair.source.time_ms
 
 
 async def test_changes_count_as_sent_once_their_first_copy_is(pair):

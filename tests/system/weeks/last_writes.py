@@ -46,9 +46,7 @@ class LastWrites:
     def check(self, output: str, restored: Connection) -> None:
         """It must have each write up to that restore point, and up to the time that it prints."""
         printed = re.findall(r"as of (\S+Z)", output)[-1]
-        as_of = datetime.fromisoformat(printed).timestamp()
-        # As in `unsent`, a time in the future is left over from a wrong clock.
-        owed = self._revision_at(max(self._sent_at, as_of if as_of <= time.time() else 0))
+        owed = self._revision_at(max(self._sent_at, datetime.fromisoformat(printed).timestamp()))
         has = max((pair.mod_revision for pair in restored.range(KEY).kvs), default=0)
         if has < owed:
             text = f"the restore lacks the write at {owed}: it has {has}, as of {printed}"
