@@ -90,6 +90,9 @@ WRITE_SECONDS_MAX: Final = 5.0
 SLOW_DISK_SECONDS_MAX: Final = 7.0
 """On slow disks, the read and the write get as long as a client's request."""
 
+RECENT_TIMEOUT_SECONDS: Final = 15.0
+"""A write that has timed out counts for this long: about two request timeouts."""
+
 ASKED_WRITE_SECONDS_MAX: Final = 3.0
 ASK_SECONDS_MAX: Final = 4.0
 """The queried member tries a write, and must answer before the call times out."""
@@ -283,10 +286,13 @@ class ClusterStatus:
         registry, leader = self._context.registry, self._peers.leader_id()
         voters = self._peers.reached() & {m.id for m in registry.members if not m.learner}
         is_slow = any(disk.is_slow for disk in disks)
-        (reads, writes), answers = await asyncio.gather(
+        (reads, writes), answers, times_out = await asyncio.gather(
             self._try_here(has_slow_disks=is_slow),
             self._survey.ask({leader, *voters}, STATUS, TRY, ASK_SECONDS_MAX),
+            self._writes_time_out(has_slow_disks=is_slow),
         )
+        if times_out and not any(each.writes for each in answers.values()):
+            writes = False
         informed = (answers[m] for m in (leader, *answers) if m in answers)
         leaders = next((each for each in informed if each.view.leader_id), None)
         if leader == registry.own_id or self._context.log.status().refusal:
@@ -305,6 +311,14 @@ class ClusterStatus:
             return reads, reads and writes
         reads = await self._can_read()
         return reads, reads and await self._can_write(WRITE_SECONDS_MAX)
+
+    async def _writes_time_out(self, *, has_slow_disks: bool) -> bool:
+        """True if a write has just timed out on this member, and writes are still slow.
+
+        A write waits for the sync in progress and then for its own, so one success may be luck.
+        """
+        is_recent = self._now() < self._context.proposer.timed_out_at + RECENT_TIMEOUT_SECONDS
+        return has_slow_disks and is_recent and not await self._can_write(ASKED_WRITE_SECONDS_MAX)
 
     async def _can_write(self, seconds_max: float) -> bool:
         """True if a command that changes nothing is committed."""

@@ -128,6 +128,8 @@ class Proposer:
         self._next_id = _first_id(member_id)
         self._stopped = False
         self.failed_total = 0
+        self.timed_out_at = float("-inf")
+        """When a command last timed out although its leader was there (the loop's clock)."""
 
     @property
     def pending(self) -> int:
@@ -311,8 +313,10 @@ class Proposer:
                 continue  # ended by the answer to another one
             self.failed_total += 1
             began = reply.deadline - self._timeout_seconds
-            never_sent = command_id in unsent
-            reply.resolve(DeadlineExceeded() if never_sent else self._timeout_error(began))
+            error = DeadlineExceeded() if command_id in unsent else self._timeout_error(began)
+            if isinstance(error, RequestTimedOut):
+                self.timed_out_at = now
+            reply.resolve(error)
         while self._unsent and self._unsent[0][0] not in self._waiting:
             self._drop_first_unsent()
 

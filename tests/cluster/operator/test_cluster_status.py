@@ -13,7 +13,7 @@ import pytest
 from kvshim.admin.calls import StatusRequest
 from kvshim.admin.status import Cause, Severity
 from kvshim.admin.status_codes import StatusCode
-from kvshim.base.errors import ClusterHasNoLeader, StorageError
+from kvshim.base.errors import ClusterHasNoLeader, RequestTimedOut, StorageError
 from kvshim.base.json_values import to_json
 from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.cluster.membership.cluster_version import ClusterVersion
@@ -21,6 +21,7 @@ from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import MemberCalls
 from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.cluster.membership.tie_breaker_messages import BallotCheck, BallotState, VoterReport
+from kvshim.cluster.membership.timing import request_timeout_seconds
 from kvshim.cluster.operator import pair_watch
 from kvshim.cluster.operator import status as status_module
 from kvshim.cluster.operator.cluster_facts import DiskFacts
@@ -29,11 +30,13 @@ from kvshim.cluster.operator.pair_watch import PairWatch
 from kvshim.cluster.operator.status import TRY, ClusterStatus
 from kvshim.cluster.operator.survey import ClusterSurvey
 from kvshim.cluster.proposals.leadership import Leadership
+from kvshim.cluster.proposals.proposer import Proposer
 from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, PairState
 from kvshim.cluster.upkeep.alarms import Alarms
 from kvshim.config import LoadedConfig, load
-from kvshim.pb.etcd.rpc_pb2 import CORRUPT
+from kvshim.pb.etcd.rpc_pb2 import CORRUPT, PutRequest, PutResponse
 from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.store.apply.commands import Command
 from kvshim.store.backend.backend import Sizes
 from kvshim.store.backend.disk_reserve import disk_usage
 from raft.transport import Announcement
@@ -111,6 +114,7 @@ class FakeMember:
     def __init__(self, own_id: int = ME, voters: int = 3, flags: tuple[str, ...] = ()) -> None:
         self._flags = flags
         self.log = LeadersLog(own_id)
+        self.proposer = Proposer(self.log, own_id, 1 << 20, request_timeout_seconds(1000))
         self.reached = {ME, OTHER, THIRD}
         self.tie_breaker = FakeTieBreaker()
         self.views: dict[int, dict[str, Any]] = {}
@@ -122,6 +126,7 @@ class FakeMember:
         self.alarms: list[tuple[int, int]] = []
         self.asked: list[int] = []
         self.reads, self.writes, self.forwards = True, True, False
+        self.write_seconds = 0.0
         members = [Member(id=ME, name="a"), Member(id=OTHER, name="b"), Member(id=THIRD, name="c")]
         peers = SimpleNamespace(
             leader_id=lambda: self.log.leader_id,
@@ -165,7 +170,7 @@ class FakeMember:
             store=cast(Any, store),
             log=cast(Any, self.log),
             leadership=self.log.leadership,
-            proposer=cast(Any, None),
+            proposer=self.proposer,
             proposals=cast(Any, SimpleNamespace(list_alarms=self.write, is_withdrawn=bool)),
             reader=cast(Any, SimpleNamespace(confirmed=lambda: self.read())),  # noqa: PLW0108 - replaced
             registry=registry,
@@ -190,7 +195,13 @@ class FakeMember:
     async def write(self) -> None:
         if not self.writes:
             await asyncio.sleep(60)
+        if self.write_seconds:
+            await asyncio.sleep(self.write_seconds)
         self.log.commit_index += 1
+
+    async def let_a_put_time_out(self) -> None:
+        with pytest.raises(RequestTimedOut):
+            await self.proposer.propose(Command("put", PutRequest(key=b"key")), PutResponse)
 
     async def view_for_others(self, request: str = TRY) -> dict[str, Any]:
         """The status that another member gets, as it arrives."""
@@ -342,6 +353,46 @@ async def test_status_waits_for_slow_disks_and_names_them() -> None:
         ("disk-hangs", "warning", "3"),
         ("slow-disk", "info", "1"),
     ]
+
+
+def with_syncs_of_five_seconds(leader: int) -> FakeMember:
+    """The test write is lucky: it waits for only one sync."""
+    member = FakeMember()
+    member.log.lead(leader)
+    member.disks, member.write_seconds = [DiskFacts(ME, "a", 5.0, 0.0)], 5.0
+    for other in (OTHER, THIRD):
+        member.others[other] = FakeMember(other)
+        member.others[other].log.lead(leader)
+        member.others[other].writes = leader != ME
+    return member
+
+
+@pytest.mark.virtual_time
+async def test_status_cannot_write_while_puts_time_out_on_a_slow_disk() -> None:
+    member = with_syncs_of_five_seconds(leader=ME)
+    assert (await member.found()).can_write
+
+    await member.let_a_put_time_out()
+    found = await member.found()
+    assert (found.can_write, found.codes) == (False, ["writes-stuck", "slow-disk"])
+
+    await asyncio.sleep(60)
+    assert (await member.found()).can_write
+
+
+@pytest.mark.virtual_time
+async def test_status_can_write_as_soon_as_a_slow_disk_has_recovered() -> None:
+    member = with_syncs_of_five_seconds(leader=ME)
+    await member.let_a_put_time_out()
+    member.write_seconds = 0.0
+    assert (await member.found()).can_write
+
+
+@pytest.mark.virtual_time
+async def test_status_can_write_if_puts_time_out_only_on_a_slow_follower() -> None:
+    member = with_syncs_of_five_seconds(leader=OTHER)
+    await member.let_a_put_time_out()
+    assert (await member.found()).can_write
 
 
 async def test_status_does_not_count_on_a_voter_whose_disk_hangs() -> None:

@@ -295,6 +295,7 @@ async def test_timeout_error_names_leader_failure_or_lost_connection():
     await asyncio.sleep(0.001)
     with pytest.raises(RequestTimedOutByConnectionLost):
         await cut_off.proposer.propose(put(), rpc_pb2.PutResponse)
+    assert failing.proposer.timed_out_at == cut_off.proposer.timed_out_at == float("-inf")
 
 
 def test_two_starts_at_the_same_clock_time_use_different_ids(monkeypatch):

@@ -105,10 +105,6 @@ def _status_objection(site: Site, asked: Machine) -> str:
         is_right = not (tolerated or status["healthy"]) or Limit.ROLLBACK in model.exceeded
     else:
         error = site.write_error(asked.name, SLOW_CALL_SECONDS if can_write else CALL_SECONDS)
-        if can_write and any(cause["code"] == "slow-disk" for cause in status["causes"]):
-            # Status returns as a sync ends, so the next write waits for two. Later ones may not.
-            for _ in range(2):
-                error = error and site.write_error(asked.name, SLOW_CALL_SECONDS)
         if can_write == bool(error):
             return f"status on {asked.name} gives can write as {can_write}: {error or 'it writes'}"
         is_right = Limit.ROLLBACK in model.exceeded or _fits_model(site, status)
