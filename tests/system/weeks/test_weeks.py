@@ -110,6 +110,21 @@ def test_week_with_a_lost_or_covered_disk_heals_without_a_command(line, tmp_path
 
 
 @pytest.mark.nightly(part="weeks")
+@pytest.mark.parametrize(
+    "line",
+    [
+        "three 2 wrong-clock:a+1 full-backup",
+        "standby/no-backups 1 worsening-disk:leader+1 compaction",
+    ],
+    ids=["full-backup-three-hours-ahead", "only-voter-syncs-for-five-seconds"],
+)
+def test_week_has_a_true_restore_point_and_status(line, tmp_path):
+    result, story = decided(week := Week.parse(line), tmp_path)
+    assert result.verdict == Verdict.CLEAN, story
+    assert result.taken == [turn.step for turn in week.turns]
+
+
+@pytest.mark.nightly(part="weeks")
 def test_week_with_auto_heals_a_lost_disk_without_a_command(tmp_path):
     result = launch(
         Week.parse("three/auto/users 1 lost-disk:leader power-cut:leader join"), tmp_path
