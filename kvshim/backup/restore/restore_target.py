@@ -258,11 +258,22 @@ async def _moment(
             damage = str(error)
             continue
         if moments := [moment for moment in changes.moments if moment.time_ms <= time_ms]:
-            if moments[-1].index >= backup.index and moments[-1].time_ms >= backup.name.time_ms:
+            if _supersedes(moments[-1], backup, time_ms):
                 point = moments[-1]
             break
     missing = damage if time_ms >= point.time_ms + PRECISION_MS else ""
     return RestoreTarget(history, window, index=point.index, time_ms=point.time_ms, missing=missing)
+
+
+def _supersedes(moment: TimeMark, backup: FullBackup, time_ms: int) -> bool:
+    """Is the last moment up to `time_ms` a better restore point than the full backup itself?
+
+    A member whose clock was ahead may have dated the backup after later changes. Its own time then
+    restores that backup, and any later time includes the changes.
+    """
+    if moment.time_ms >= backup.name.time_ms:
+        return moment.index >= backup.index
+    return moment.index > backup.index and time_ms >= backup.name.time_ms + PRECISION_MS
 
 
 # -- a revision

@@ -11,7 +11,7 @@ from kvshim.backup.layout.encryption import Keyring
 from kvshim.backup.layout.times import format_time
 from kvshim.backup.restore.restore_plan import IncompleteBackup, RestorePoint, plan_restore
 from kvshim.cli.data import backup
-from tests.support.backups import Source
+from tests.support.backups import MOMENT_ENTRIES, Source
 
 AHEAD_MS = 3 * 3_600_000
 
@@ -72,3 +72,23 @@ def test_verify_has_the_time_of_the_last_change(source, capsys):
     assert backup.run(["verify", str(source.place.path), "-o", "json"]) == 0
     (cluster,) = json.loads(capsys.readouterr().out)["clusters"]
     assert cluster["newest"] == format_time(source.moments[-1].time_ms)
+
+
+async def test_quiet_time_after_the_wrong_time_of_a_full_backup_has_the_later_changes(tmp_path):
+    (tmp_path / "place").mkdir()
+    with closing(Source(tmp_path / "source", await Folder.open(tmp_path / "place"))) as source:
+        await source.copy()
+        source.write(9)
+        await source.send()
+        source.time_ms += AHEAD_MS
+        await source.copy()
+        source.time_ms -= AHEAD_MS
+        source.write(MOMENT_ENTRIES)
+        await source.send()
+        last_change, revision = source.moments[-1], source.store.revision
+        source.time_ms += 3 * AHEAD_MS
+        source.write(MOMENT_ENTRIES)
+        await source.send()
+
+        restored = await rebuilt(source, time_ms=last_change.time_ms + 2 * AHEAD_MS)
+        assert restored.revision == revision
