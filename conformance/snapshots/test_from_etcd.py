@@ -25,6 +25,7 @@ def etcd(tmp_path: Path) -> Datastore:
     return Datastore(Kind.ETCD, tmp_path / "etcd")
 
 
+@pytest.mark.ci
 def test_import_and_export_keep_the_whole_history(etcd: Datastore, tmp_path: Path, seed: int):
     with etcd, client(etcd) as source:
         fill(source, seed)
@@ -149,6 +150,7 @@ def test_import_of_a_file_without_a_checksum_needs_a_flag(etcd: Datastore, tmp_p
     assert says(done.stderr, wording("import.bare_store"))
 
 
+@pytest.mark.ci
 def test_import_keeps_users(etcd: Datastore, tmp_path: Path):
     with etcd:
         etcd.etcdctl("user", "add", "root", "--new-user-password=the secret")

@@ -45,6 +45,7 @@ def stored_pairs(etcd: EtcdClient) -> dict[bytes, tuple[bytes, int, int]]:
     return {kv.key: (kv.value, kv.create_revision, kv.mod_revision) for kv in found.kvs}
 
 
+@pytest.mark.ci
 def test_import_from_a_running_kine(kine: Datastore, tmp_path: Path):
     with client(kine) as etcd:
         had = stored_pairs(etcd)

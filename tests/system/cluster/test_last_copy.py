@@ -60,6 +60,7 @@ def status(node, code):
     return run("status", "--data-dir", str(node.data), code=code)
 
 
+@pytest.mark.ci
 def test_deleted_log_refuses_every_kind_of_write_and_serves_the_rest(node, tmp_path):
     put(node, b"key")
     lease = node.ask("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600), pb.LeaseGrantResponse).ID
@@ -173,6 +174,7 @@ def refusal_of(node):
     return wait_until(look, 60, node.tail, every=0.5)
 
 
+@pytest.mark.ci
 @needs_root
 @pytest.mark.parametrize("harm", ["true", ": >raft.db-entries"], ids=["whole", "torn"])
 def test_node_waits_under_its_old_copy_and_serves_again_after_the_unmount(node, stack, harm):

@@ -14,6 +14,7 @@ from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.links import Rule
 
 
+@pytest.mark.ci
 def test_isolated_leader_is_replaced_and_serves_no_stale_reads(
     form: FormCluster, cuttable_network: NetworkKind, seed: int
 ) -> None:

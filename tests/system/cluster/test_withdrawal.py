@@ -59,6 +59,7 @@ def wait_serves(member):
     wait_until(lambda: member.page("/readyz")[0] == 200, SECONDS_MAX, member.tail)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("transport", ["http2", pytest.param("grpcio", marks=nightly)])
 def test_leader_withdraws_and_serves_again_once_it_is_repaired(form, transport):
     cluster = with_victim(form(3, f"--transport={transport}"))
