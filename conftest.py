@@ -12,6 +12,7 @@ pytest_plugins = [
     "tests.support.seeds",
     "tests.support.skips",
     "tests.support.timing",
+    "tests.support.tiny_limits",
 ]
 
 

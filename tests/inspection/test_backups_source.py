@@ -178,6 +178,7 @@ def test_moments_outside_the_backups_are_refused(written, opened):
             backups.state(revision)
 
 
+@pytest.mark.tiny_limits(keep=["EVENTS_BYTES_MAX"])
 def test_missing_and_damaged_files_are_gaps(written, opened):
     changes_file(written, 31).unlink()
     changes_file(written, 111).write_bytes(b"damaged")
@@ -220,6 +221,7 @@ def test_damaged_full_backup_is_a_gap_up_to_the_next(written, opened):
     assert gaps_of(backups) == [(written.revisions[10], written.revisions[70])]
 
 
+@pytest.mark.tiny_limits(keep=["EVENTS_BYTES_MAX"])
 def test_changes_lead_past_a_damaged_manifest(written, opened):
     sorted(written.root.glob("copies/*.json"))[1].write_bytes(b"{")
     backups = opened()
@@ -379,6 +381,7 @@ def test_object_store_is_read_and_never_written(written, tmp_path, monkeypatch):
         assert s3.files == before
 
 
+@pytest.mark.tiny_limits(keep=["EVENTS_BYTES_MAX"])
 @pytest.mark.parametrize("damage", ["flipped bit", "empty", "another hour's"])
 def test_index_that_is_not_intact_is_replaced_by_a_replay(written, opened, damage):
     data = bytearray()

@@ -19,6 +19,8 @@ from tests.store.exchange.support import compact, export, open_store
 from tests.support.messages import says, wording
 from tests.support.program import KVSHIM
 
+pytestmark = pytest.mark.tiny_limits
+
 WEB = b"/registry/deployments/shop/web"
 SECRET = b"/registry/secrets/shop/db"
 NAMES = {"plural": "widgets", "kind": "Widget", "shortNames": ["wd"]}

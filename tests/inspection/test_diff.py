@@ -14,6 +14,8 @@ from tests.inspection.watched_cluster import backed_up_cluster
 from tests.store.exchange.support import compact, export, open_store
 from tests.support.messages import says, wording
 
+pytestmark = pytest.mark.tiny_limits(keep=["EVENTS_BYTES_MAX"])
+
 WEB, SECRET = b"/registry/deployments/shop/web", b"/registry/secrets/shop/db"
 NODE, POD = b"/registry/minions/n", b"/registry/pods/shop/"
 
@@ -172,6 +174,7 @@ def test_diff_reads_a_file_and_a_compacted_snapshot(data_dir, kvshim, tmp_path):
         assert (timeless.code, "--since-revision" in timeless.err) == (1, True)
 
 
+@pytest.mark.ci
 @pytest.mark.long
 def test_diff_from_backups_equals_a_comparison_of_the_states(tmp_path, monkeypatch, kvshim, seed):
     monkeypatch.setattr(comparison, "_KEYS_AT_ONCE", 7)

@@ -229,3 +229,10 @@ def test_a_new_node_commits_before_it_is_taken_for_a_spare(tmp_path):
 
     with closing(open_store(tmp_path / "kv-1.db")) as store:
         StoreSource.of_data_dir(tmp_path, notes=commit).close()
+
+
+def test_keys_with_an_ending_are_found_on_every_page(store):
+    change(store, (b"a-9", b""), (b"z-9", b""))
+    with closing(StoreSource(store.backend.path)) as source:
+        state = source.state(store.revision)
+        assert list(state.keys_ending_in(b"-9")) == [b"a-9", b"key-9", b"z-9"]

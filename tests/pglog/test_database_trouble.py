@@ -346,7 +346,9 @@ async def test_changed_password_is_read_again(
     assert await one.read() == ["a", "b"]
 
 
-async def test_front_end_behind_the_cut_loads_a_snapshot(start: Start, url: str):
+@pytest.mark.tiny_limits
+async def test_front_end_behind_the_cut_loads_a_snapshot(start: Start, own_postgres: Postgres):
+    url = own_postgres.url()
     small = {"snapshot_weight_min": 20_000, "snapshot_rest_seconds": 0}
     one = await start(url, **small)
     away = Member(url, one.directory.parent, **small)
@@ -357,6 +359,9 @@ async def test_front_end_behind_the_cut_loads_a_snapshot(start: Start, url: str)
     while one.log.status().first_index <= away.ledger.place[0]:
         written.append(str(len(written)))
         await one.put(written[-1])
+    cut = one.log.status().first_index - 1
+    kept = f"select count(*) from kvshim.entries where last_index < {cut}"
+    await async_wait_until(lambda: int(own_postgres.sql(kept)) == 0)  # rows are deleted afterwards
     before = away.ledger.installed
     back = await start(url, away.ledger, **small)
     assert await back.read() == ["first", *written]

@@ -9,7 +9,7 @@ from tests.support.messages import pattern, wording
 from tests.support.postgres import Postgres
 from tests.support.waiting import async_wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.tiny_limits]
 
 
 async def test_single_front_end_leads_at_once(start: Start, url: str):

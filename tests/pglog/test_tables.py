@@ -11,6 +11,7 @@ from pglog.batch import EntryBatch
 from pglog.database import Database
 from pglog.entries import EntryMissing, EntryPosition, append, confirm, end, read, truncate
 from pglog.leader_record import LeaderRecord, read_record, take_over
+from pglog.replay import check_entries
 from pglog.session import ConnectionLost, PostgresSession, StatementRefused
 from raft.interface import Index, LogError, Membership, SnapshotMeta, Term
 from tests.pglog.support import BEGIN, NewSession, new_session
@@ -142,6 +143,19 @@ def test_cut_keeps_the_row_of_the_first_index(new_session: NewSession):
     assert len(read(session, EntryPosition(Index(100), Term(record.epoch)), 999, 1 << 20)) == 50
 
 
+@pytest.mark.tiny_limits
+def test_check_of_the_entries_finds_a_row_that_is_missing_near_the_end(new_session: NewSession):
+    session = new_session()
+    record = lead_of(session)
+    for first in range(2, 20):
+        assert append(session, record, batch(first, record))
+    after = EntryPosition(Index(2), Term(record.epoch))
+    check_entries(session, after)
+    session.run("delete from {s}.entries where last_index = 18")
+    with pytest.raises(LogError):
+        check_entries(session, after)
+
+
 def test_snapshot_file_survives_a_round_trip(new_session: NewSession, tmp_path: Path):
     session = new_session()
     (found,) = snapshots.complete_snapshots(session)
@@ -150,6 +164,7 @@ def test_snapshot_file_survives_a_round_trip(new_session: NewSession, tmp_path: 
     assert (tmp_path / "copy").read_bytes() == b"store" * 1_000_000
 
 
+@pytest.mark.tiny_limits
 def test_newest_two_snapshots_stay_and_incomplete_ones_are_removed(
     new_session: NewSession, tmp_path: Path
 ):

@@ -14,7 +14,7 @@ from tests.backup.memory_destination import MemoryDestination
 from tests.backup.mock_s3 import URL, MockS3, mock_s3
 from tests.support.messages import pattern, wording
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.tiny_limits]
 
 NAMES = [f"c/{at:04}" for at in range(2500)]
 

@@ -17,7 +17,7 @@ from tests.backup.mock_s3 import URL, MockS3, mock_s3
 from tests.support.messages import pattern, says, wording
 from tests.support.names import Names
 
-pytestmark = pytest.mark.ci
+pytestmark = [pytest.mark.ci, pytest.mark.tiny_limits]
 
 LARGE = random.Random(7).randbytes(PART_BYTES + 77)
 NAMES = [f"c/{at:04}" for at in range(300)]

@@ -35,7 +35,7 @@ from kvshim.store.mvcc.store import Store
 from tests.support.backups import CLUSTER, Source, content
 from tests.support.messages import pattern, says, wording
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.tiny_limits]
 
 SECRET = "a passphrase of some length"
 CIPHER = cipher_for(SECRET, CLUSTER)

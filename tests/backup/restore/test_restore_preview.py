@@ -16,6 +16,8 @@ from tests.recovery.data_dirs import plain
 from tests.support.backups import Source
 from tests.support.messages import says, wording
 
+pytestmark = pytest.mark.tiny_limits
+
 NO_LOSS = wording("restore.no_loss")
 
 

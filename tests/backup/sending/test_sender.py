@@ -28,7 +28,7 @@ from tests.support.backups import CLUSTER, content
 from tests.support.messages import pattern, says, wording
 from tests.support.waiting import async_wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.tiny_limits]
 
 
 async def test_sender_makes_a_copy_before_changes_take_long_to_apply(pair, monkeypatch):
@@ -424,6 +424,7 @@ async def test_burst_of_large_values_is_sent_before_its_time(pair):
     await settled([pair.member], pair.source)
 
 
+@pytest.mark.ci
 async def test_stop_sends_what_is_left_or_says_that_it_could_not(pair, monkeypatch):
     await pair.write()
     await pair.member.kill()

@@ -20,7 +20,7 @@ from tests.backup.generated_backups import DAY, HOUR, Writer
 from tests.backup.work.support import LimitedPlace, own, prune
 from tests.inspection.watched_cluster import backed_up_cluster
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.tiny_limits]
 
 
 @pytest.fixture

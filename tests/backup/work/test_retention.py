@@ -17,7 +17,7 @@ from tests.backup.generated_backups import DAY, HOUR, Writer, ms_at
 from tests.backup.work.support import KEEP, LimitedPlace, own, prune
 from tests.support.seeds import seeds
 
-pytestmark = pytest.mark.ci
+pytestmark = [pytest.mark.ci, pytest.mark.tiny_limits]
 
 
 @pytest.fixture

@@ -24,7 +24,7 @@ from raft.interface import Index
 from tests.support.backups import CLUSTER, Source, content
 from tests.support.messages import pattern, wording
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.tiny_limits]
 
 
 @pytest.fixture

@@ -92,6 +92,7 @@ async def fetched(*stores):
     return await asyncio.to_thread(donor.versions, 0, LAST_ID)
 
 
+@pytest.mark.ci
 @pytest.mark.long
 async def test_value_that_is_larger_than_a_call_arrives_whole_or_not_at_all(tmp_path):
     value = bytes(range(256)) * (16 << 10)

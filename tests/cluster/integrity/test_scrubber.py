@@ -20,6 +20,8 @@ from kvshim.store.backend.backend import Backend
 from kvshim.store.mvcc.scrub import Damage, Scrub
 from kvshim.store.mvcc.store import Store
 
+pytestmark = pytest.mark.tiny_limits
+
 
 class ScrubbedStore:
     """A real store, and a `sleep` that records its calls and ends the scrubber after two passes."""

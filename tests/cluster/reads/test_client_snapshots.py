@@ -28,6 +28,8 @@ from tests.support.fake_log import Log
 from tests.support.messages import pattern, wording
 from tests.support.waiting import async_wait_until
 
+pytestmark = pytest.mark.tiny_limits
+
 PIECE_BYTES = 1000
 
 

@@ -18,6 +18,8 @@ from tests.support.dqlite import (
 from tests.support.importing import try_import
 from tests.support.messages import says, wording
 
+pytestmark = pytest.mark.tiny_limits
+
 STRICT, ACCEPT = "--strict", "--accept-lost-entries"
 
 

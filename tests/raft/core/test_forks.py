@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from raft.core import rollback
+from raft.core.log import Log
 from raft.core.messages import (
     AppendRequest,
     InstallSnapshot,
@@ -18,10 +19,13 @@ from raft.core.messages import (
 )
 from raft.core.types import UNKNOWN_TERM
 from raft.history import EntryMark
-from raft.interface import NoLeader, SnapshotMeta
+from raft.interface import Entry, Index, NoLeader, SnapshotMeta, Term
 from raft.transport.codec import decode, encode
 from raft.transport.frames import FrameKind
 from tests.raft.core.cluster import Cluster
+from tests.raft.core.memory_log import MemoryLog
+
+pytestmark = pytest.mark.tiny_limits
 
 RESTART_VOTER = ("crash 1", "restart 1", "campaign 1", "stabilize")
 
@@ -194,3 +198,13 @@ def test_member_confirms_its_concession_while_it_asks_for_terms() -> None:
     rollback.begin_survey(image._replica)
     cluster.run_for(3)
     assert not other.log_status(0).has_rival
+
+
+def test_log_finds_a_difference_in_any_entry() -> None:
+    entries = [Entry(Index(index), Term(1), b"same") for index in range(1, 6)]
+    log = Log(MemoryLog(), commit=Index(0), applied=Index(0), cache_bytes_max=1 << 20)
+    log.append(entries)
+    assert log.first_difference(entries) is None
+    for at in range(len(entries)):
+        other = Entry(entries[at].index, Term(1), b"other")
+        assert log.first_difference([*entries[:at], other, *entries[at + 1 :]]) is other

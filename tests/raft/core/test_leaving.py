@@ -66,3 +66,10 @@ def test_leaving_leader_does_not_hand_over_to_a_silent_voter():
     cluster.play("tick 1", "change 1 remove 1", "stabilize")  # nobody counts as active yet
     cluster.play("change 1 remove 1", "ready 1")
     assert [m.to for m in cluster.wire if isinstance(m, TimeoutNow)] == [3]
+
+
+def test_change_is_found_after_more_entries_than_one_read_takes() -> None:
+    cluster = Cluster().play("options apply_bytes_max=1", "add 1 2", "campaign 1", "stabilize")
+    cluster.play("propose 1 a b c", "change 1 remove 2")
+    replica = cluster.members[1].node._replica
+    assert replica.next_change(replica.log.last_index).leaving == 2

@@ -56,6 +56,7 @@ async def interrupted(tmp_path: Path):
         await sender.stop()
 
 
+@pytest.mark.tiny_limits
 @pytest.mark.parametrize(
     ("left", "share_sent"),
     [(None, 0), (DATA[: len(DATA) // 2], 0.5), (DATA[:-100] + bytes(100), 1)],

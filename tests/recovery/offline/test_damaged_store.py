@@ -46,7 +46,7 @@ from tests.support.messages import pattern, says, wording
 from tests.support.page_damage import PAGE_BYTES, page_roles
 from tests.support.terminal import command_in, commands_in, paste, terminal
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.tiny_limits]
 
 INTACT = KEYS - {VICTIM}
 ONE_LOST = wording("salvage_price.sum", kept=len(INTACT), lost=1, uncertain=0)

@@ -17,7 +17,9 @@ from kvshim.recovery.offline.import_staging import DRAFT_NAME, StagingError, mak
 from kvshim.store.backend.backend import Backend
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.member_file import change_member
+from kvshim.store.exchange.load import summary
 from kvshim.store.mvcc.store import Store
+from tests.store.exchange.support import change
 from tests.support.messages import pattern, wording
 
 
@@ -54,6 +56,18 @@ def test_import_leaves_one_complete_file(tmp_path: Path):
         assert (view.revision, view.compact_revision) == (1002, 1002)
         assert view.get(b"a") is not None
     store.close()
+
+
+@pytest.mark.tiny_limits
+def test_import_leaves_no_compacted_version_in_the_file(tmp_path: Path):
+    def overwrite(store: Store, room: Path) -> str:
+        for number in range(20):
+            change(store, (b"a", b"old %d" % number))
+        return fill(store, room)
+
+    make_data(tmp_path / "data", overwrite)
+    with closing(Store(Backend.open(tmp_path / "data" / "kv-1.db"))) as store:
+        assert summary(store).versions == 1
 
 
 def test_failed_import_leaves_no_data_and_can_be_repeated(tmp_path: Path):

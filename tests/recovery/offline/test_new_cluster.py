@@ -31,7 +31,7 @@ from raft.interface import Index, Term
 from raft.storage.log_storage import LogStorage
 from tests.support.backups import CLUSTER, Source, content
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.tiny_limits]
 
 OWN, OTHER, FOUNDING = 0xA1, 0xA2, 0xF0
 LEASE = LeaseRecord(LeaseID(99), 500, 3)

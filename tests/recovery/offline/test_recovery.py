@@ -188,6 +188,8 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "data"
 
 
+@pytest.mark.ci
+@pytest.mark.tiny_limits
 def test_recovery_applies_all_of_the_log(path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     make_member(path)
     assert recover(path) == 0
@@ -206,15 +208,17 @@ def test_recovery_applies_all_of_the_log(path: Path, capsys: pytest.CaptureFixtu
     assert_recovered(path)
 
 
+@pytest.mark.ci
 def test_recovery_does_not_commit_a_store_that_lacks_entries(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     make_member(path)
     before = Recovered(path)
     refusal = wording("recover.new_store_incomplete", applied_index=20, last_index=LAST)
-    with monkeypatch.context() as patch, pytest.raises(KvshimError, match=pattern(refusal)):
+    with monkeypatch.context() as patch:
         patch.setattr(recovery, "replay", lambda log, store: None)
-        recover(path)
+        with pytest.raises(KvshimError, match=pattern(refusal)):
+            recover(path)
     assert vars(Recovered(path)) == vars(before)
     start(path)
 

@@ -27,6 +27,8 @@ from tests.support.page_damage import overstate_length
 from tests.system.powercut import file_operations
 from tests.system.powercut.vfs import Disk
 
+pytestmark = pytest.mark.tiny_limits
+
 
 async def damaged(tmp_path: Path) -> Made:
     """`clean` has an early store that cannot be opened, and the log that continues it."""

@@ -19,6 +19,8 @@ from raft.storage.summary import summarize
 from tests.node.startup.starting import rollback_refusal, served
 from tests.recovery.data_dirs import KEYS, Life, Made, formed, install, recover
 
+pytestmark = pytest.mark.tiny_limits
+
 
 async def with_old_log(tmp_path: Path, newer: str = "store") -> Made:
     made = await formed(tmp_path / "data")

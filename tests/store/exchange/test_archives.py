@@ -21,6 +21,8 @@ from kvshim.store.exchange.export import Export
 from tests.store.exchange.support import change, open_store
 from tests.support.messages import says, wording
 
+pytestmark = pytest.mark.tiny_limits
+
 
 def snapshot(path: Path) -> Path:
     """A small snapshot, as etcdctl saves it."""

@@ -12,6 +12,8 @@ from kvshim.store.exchange.etcd_wal import EtcdWal
 from kvshim.store.exchange.replicas import ReplicaPosition
 from tests.support.importing import try_import
 
+pytestmark = pytest.mark.tiny_limits
+
 
 def frame(body: bytes) -> bytes:
     padding = -len(body) % 8

@@ -19,6 +19,8 @@ from kvshim.store.mvcc.store import Store
 from tests.store.exchange.support import change, compact, export, open_store, versions
 from tests.support.messages import pattern, wording
 
+pytestmark = pytest.mark.tiny_limits
+
 WHOLE_PAST = [
     (2, 0, b"a", b"1"),
     (3, 0, b"b", b"1"),

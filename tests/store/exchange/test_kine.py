@@ -18,7 +18,7 @@ from tests.store.exchange.support import run_without_root
 from tests.support.importing import try_import
 from tests.support.messages import pattern, says, wording
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.tiny_limits]
 
 TABLE = """CREATE TABLE kine (id INTEGER PRIMARY KEY AUTOINCREMENT, name INTEGER, created INTEGER,
     deleted INTEGER, create_revision INTEGER, prev_revision INTEGER, lease INTEGER, value BLOB,

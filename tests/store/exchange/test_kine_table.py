@@ -147,12 +147,15 @@ def test_imported_table_is_served_and_stays_unchanged(
     assert read(kine.url) == PRESENT
 
 
+@pytest.mark.ci
+@pytest.mark.tiny_limits
 def test_table_of_an_old_kine_is_read(empty: Database) -> None:
     empty.sql(OLD_TABLE, HISTORY)
     with KineTable.open(empty.url) as table:
         assert (list(table.rows()), table.keys, table.revision) == (PRESENT, 4, REVISION)
 
 
+@pytest.mark.tiny_limits
 def test_ids_beyond_32_bits_are_read(kine: Database) -> None:
     kine.sql(WRITE.format(1 << 32))
     assert read(kine.url) == [*PRESENT, KineRow(b"/late", b"x", 1 << 32, 1 << 32, 0)]

@@ -25,6 +25,8 @@ from kvshim.store.mvcc.store_hash import hash_content
 from tests.store.exchange.support import change, compact, export, open_store
 from tests.support.messages import pattern, wording
 
+pytestmark = pytest.mark.tiny_limits(keep=["HISTORY_REVISIONS_MAX"])
+
 ALL = KeyRange(b"", None)
 KEYS = [b"a", b"b", b"c"]
 
@@ -101,6 +103,8 @@ def test_import_keeps_leases_and_users(tmp_path: Path):
         with source.write() as batch:
             batch.lease_put(LeaseRecord(LeaseID(-5), 60))
             batch.lease_put(LeaseRecord(LeaseID(7), 600, 599))
+            for lease in range(8, 12):
+                batch.lease_put(LeaseRecord(LeaseID(lease), 60))
             txn = batch.begin()
             txn.put(b"leased", b"", LeaseID(7))
             txn.finish()
@@ -113,7 +117,7 @@ def test_import_keeps_leases_and_users(tmp_path: Path):
             assert view.lease_keys(LeaseID(7)) == [b"leased"]
             assert view.format_version == 4
         found = summary(target)
-        assert (found.keys, found.leases, found.users, found.roles) == (1, 2, 1, 1)
+        assert (found.keys, found.leases, found.users, found.roles) == (1, 6, 1, 1)
         assert found.auth_enabled
 
 

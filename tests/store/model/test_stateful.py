@@ -25,7 +25,7 @@ from tests.store.model.reference import Reference
 from tests.store.model.wired_server import WiredServer
 from tests.support.seeds import seeds
 
-pytestmark = pytest.mark.ci
+pytestmark = [pytest.mark.ci, pytest.mark.tiny_limits]
 
 PARTS = 4
 SEQUENCES = 500

@@ -15,6 +15,7 @@ from kvshim.auth.registry import AuthRegistry
 from kvshim.auth.state import AuthState
 from kvshim.base.errors import RequestError
 from kvshim.base.requests import range_of
+from kvshim.base.types import KeyRange
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.serving.api.watch import WatchService
@@ -46,6 +47,7 @@ class WiredServer:
         self.received: dict[int, list[kv_pb2.Event]] = {}
         self.compacted: set[int] = set()
         self._unpublished: list[Any] = []
+        self._in_history: list[KeyRange] = []
         self.run(self._begin())
 
     def run(self, work: Any) -> Any:
@@ -88,15 +90,18 @@ class WiredServer:
                 batch, decode_command(Command(**command).SerializeToString()), TERM
             )
         self._unpublished.extend(applied.events)
+        if applied.in_history is not None:
+            self._in_history.append(applied.in_history)
         if isinstance(applied.response, RequestError):
             return applied.response.message
         return answer_of(next(iter(command)), applied.response)
 
     def publish(self) -> None:
         events, self._unpublished = self._unpublished, []
+        in_history, self._in_history = self._in_history, []
 
         async def publish_events() -> None:
-            self._hub.publish(self.store.revision, events)
+            self._hub.publish(self.store.revision, events, in_history)
 
         self.run(publish_events())
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -15,7 +14,6 @@ from kvshim.base.errors import RevisionCompacted
 from kvshim.base.types import KeyRange
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.backend import BackendOptions
-from kvshim.store.mvcc import txn
 from tests.store.mvcc.conftest import Driver, seen
 
 pytestmark = [pytest.mark.long, pytest.mark.ci]
@@ -90,14 +88,7 @@ def check_everything(driver: Driver) -> None:
             assert view.get(kv.key) == kv
 
 
-@pytest.fixture(autouse=True, scope="module")
-def _small_parts() -> Iterator[None]:
-    """Delete ranges of three keys and more in parts."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(txn, "PART_ROWS", 2)
-        yield
-
-
+@pytest.mark.tiny_limits
 @settings(
     max_examples=60,
     deadline=None,
@@ -126,6 +117,7 @@ def test_random_history_reads_like_the_model(commands: list, requests: list) -> 
         shutil.rmtree(directory)
 
 
+@pytest.mark.tiny_limits(keep=["EVENTS_BYTES_MAX"])
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.lists(st.one_of(puts, deletes), min_size=1, max_size=5), max_size=12))
 def test_events_of_apply_equal_events_of_history(commands: list) -> None:

@@ -21,6 +21,8 @@ from kvshim.store.mvcc.store_hash import hash_store
 from kvshim.store.mvcc.view import ReadView
 from tests.store.mvcc.conftest import Driver
 
+pytestmark = pytest.mark.tiny_limits
+
 GOLDEN = Path(__file__).parent / "golden" / "hashkv.jsonl"
 
 

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from kvshim.base.errors import StorageError
-from kvshim.store.mvcc.scrub import STEP_BYTES, Damage, Scrub
+from kvshim.store.backend import page_check
+from kvshim.store.mvcc.scrub import STEP_BYTES, Damage, Scrub, is_readable
 from tests.store.mvcc.conftest import Driver
 from tests.store.mvcc.large_stores import passes_as_large
 from tests.support.messages import says, wording
@@ -33,6 +34,7 @@ def filled(driver: Driver) -> Driver:
     return driver
 
 
+@pytest.mark.tiny_limits
 def test_scrub_of_intact_store_finds_nothing(filled: Driver) -> None:
     assert scrub(filled) == []
     assert passes_as_large(filled.store)
@@ -42,6 +44,7 @@ def test_scrub_of_intact_store_finds_nothing(filled: Driver) -> None:
     assert passes_as_large(filled.store)
 
 
+@pytest.mark.tiny_limits
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "place", "reason"),
@@ -125,12 +128,31 @@ def test_scrub_names_changed_row(filled: Driver, change: str, place: str, reason
     assert says(" ".join(fault.reason for fault in faults), reason)
 
 
+@pytest.mark.tiny_limits
+def test_store_is_not_readable_if_its_last_key_names_another_version(filled: Driver) -> None:
+    with filled.store.read() as view:
+        assert is_readable(view)
+    filled.store.backend.writer.run("UPDATE kv SET create_id = 1 WHERE key = ?", (b"key299",))
+    filled.reopen()
+    with filled.store.read() as view:
+        assert not is_readable(view)
+
+
+def test_check_of_a_large_store_reads_all_runs_at_any_pace(
+    filled: Driver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(page_check, "RUN_BYTES", 4096)
+    monkeypatch.setattr(page_check._Runs, "on_walked", lambda _: None)
+    assert passes_as_large(filled.store)
+
+
 def test_scrub_finds_a_lease_whose_ttl_is_not_a_number(driver: Driver) -> None:
     driver.put(b"key")
     driver.store.backend.writer.run("INSERT INTO leases VALUES (9, 'x', 0)")
     assert [fault.location for fault in scrub(driver)] == ["the small tables"]
 
 
+@pytest.mark.tiny_limits
 def test_scrub_finds_flipped_bit(filled: Driver) -> None:
     filled.close()
     data = bytearray(filled.path.read_bytes())

@@ -14,8 +14,9 @@ from kvshim.store.apply.replay import Replay
 from kvshim.store.backend import salvage_statements
 from kvshim.store.backend.disk_reserve import DiskUsage
 from kvshim.store.backend.files import wal_of
+from kvshim.store.exchange.load import summary
 from kvshim.store.mvcc.offline import opened_store
-from kvshim.store.salvage import rebuild
+from kvshim.store.salvage import draft, rebuild
 from kvshim.store.salvage.inputs import Donation, Hooks, Version
 from kvshim.store.salvage.rebuild import DRAFT_NAME, estimate_losses, salvage
 from kvshim.store.salvage.report import (
@@ -30,8 +31,11 @@ from kvshim.store.salvage.report import (
 from kvshim.store.salvage.small_tables import ASSUMED_TTL_SECONDS
 from kvshim.store.salvage.versions import deletion
 from raft.storage.log_storage import LogStorage
+from tests.store.exchange.support import change, compact
 from tests.support.damaged_store import NEW_ROOT_HASH, Original
 from tests.support.page_damage import PAGE_BYTES, page_roles
+
+pytestmark = pytest.mark.tiny_limits
 
 
 @pytest.fixture
@@ -96,6 +100,28 @@ def test_damaged_column_with_an_intact_copy_costs_nothing(original, change):
     (at,) = roots(original, "history")
     original.damage({at: original.path.read_bytes()[at : at + PAGE_BYTES]})
     assert original.salvaged(Grade.WHOLE).contents == original.expected
+
+
+def test_rebuilt_store_is_checked_to_its_last_row(original, monkeypatch):
+    def spoil(store, *_):
+        with store.write():
+            store.backend.writer.run("UPDATE kv SET create_id = 1 WHERE key = ?", (b"b",))
+
+    monkeypatch.setattr(draft, "_settle_losses", spoil)
+    with pytest.raises(SalvageError):
+        original.finish().salvaged()
+
+
+def test_rebuilt_store_has_no_version_that_its_compaction_has_ended(original, monkeypatch):
+    def overwrite_and_compact(store, *_):
+        for number in range(20):
+            change(store, (b"a", b"%d" % number))
+        compact(store, store.revision)
+
+    monkeypatch.setattr(draft, "_settle_losses", overwrite_and_compact)
+    built = salvage(original.finish().source, original.folder, at_least=Grade.WHOLE)
+    with opened_store(built.path) as store:
+        assert summary(store).versions == 2
 
 
 def test_miscounted_free_byte_costs_nothing(original):

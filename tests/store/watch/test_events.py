@@ -9,6 +9,8 @@ from kvshim.base.types import Revision
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
 from tests.store.watch.conftest import Created, Node
 
+pytestmark = pytest.mark.tiny_limits(keep=["EVENTS_BYTES_MAX"])
+
 
 def received(response: rpc_pb2.WatchResponse) -> list[tuple[int, bytes, bytes]]:
     return [(e.kv.mod_revision, e.kv.key, e.kv.value) for e in response.events]

@@ -22,7 +22,7 @@ from kvshim.store.watch.interfaces import WatchedEvent
 from tests.store.watch.conftest import Client, Created, Node
 from tests.support.seeds import seeds
 
-pytestmark = pytest.mark.ci
+pytestmark = [pytest.mark.ci, pytest.mark.tiny_limits(keep=["EVENTS_BYTES_MAX"])]
 
 KEYS = [b"a", b"ab", b"b", b"ba", b"c", b"\xff"]
 STEPS = 250

@@ -15,7 +15,7 @@ from kvshim.store.watch.interfaces import WatchedEvent
 from tests.store.watch.conftest import Client, Node
 from tests.support.seeds import seeds
 
-pytestmark = [pytest.mark.long, pytest.mark.ci]
+pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.tiny_limits(keep=["EVENTS_BYTES_MAX"])]
 
 WRITES = 600
 

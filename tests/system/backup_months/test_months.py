@@ -12,16 +12,18 @@ from tests.system.backup_months.faults import FAULTS
 from tests.system.backup_months.generator import run
 from tests.system.backup_months.model import Violation
 
-LONG_SEEDS = 3
+CI_SEEDS = 3
 SEEDS = int(os.environ.get("MONTHS_SEEDS", "60"))
 
 NIGHTLY = pytest.mark.nightly(part="simulation")
+IN_CI = [pytest.mark.long, pytest.mark.ci]
 
 
+@pytest.mark.tiny_limits
 @pytest.mark.parametrize(
     "seed",
     [
-        pytest.param(seed, marks=NIGHTLY if LONG_SEEDS <= number < SEEDS else pytest.mark.long)
+        pytest.param(seed, marks=NIGHTLY if CI_SEEDS <= number < SEEDS else IN_CI)
         for number, seed in enumerate(seeds(SEEDS, failed=[11467663]))
     ],
 )

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from kvshim.base.errors import StorageError
-from kvshim.base.types import NO_LEASE, EventKind, KeyRange, Revision
+from kvshim.base.types import NO_LEASE, KeyRange, Revision
 from kvshim.store.backend.backend import Backend, BackendOptions
 from kvshim.store.backend.opening import read_existing
 from kvshim.store.backend.wal_mark import marks_behind
@@ -28,12 +28,12 @@ from raft.member import Member as LogMember
 from raft.member import RetentionOptions
 from raft.storage.log_storage import LogStorage
 from raft.storage.summary import summarize
+from tests.support.changes import changes_since
 from tests.support.kv_responses import message_of
 from tests.support.plain_requests import ranged
 from tests.system.powercut.model import Change, Compact, Model, decode, encode, some_command
 from tests.system.powercut.vfs import Disk, PowerCut
 
-ALL_KEYS = KeyRange(b"\x00", None)
 RETENTION = RetentionOptions(entries_kept=3, bytes_kept=20_000, slice_entries_max=4)
 MEMBER_ID = MemberId(6)
 NEVER = 1_000_000
@@ -314,10 +314,7 @@ class Member:
                 found = message_of(execute_range(view, request)).kvs
                 live = {kv.key: (kv.value, kv.mod_revision, kv.version) for kv in found}
                 require_equal(f"the keys at revision {revision}", live, model.live(revision))
-            events, _ = view.history(
-                ALL_KEYS, Revision(model.compacted + 1), view.revision, 1 << 30
-            )
-            history = [(each.revision, each.key, each.kind is EventKind.DELETE) for each in events]
+            history = changes_since(view, Revision(model.compacted + 1))
             require_equal("the history", history, model.history())
 
     def abandon(self) -> None:

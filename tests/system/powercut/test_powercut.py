@@ -39,6 +39,7 @@ def stopped_clocks(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(time, clock, lambda: 1000.0)
 
 
+@pytest.mark.tiny_limits
 @pytest.mark.seeded
 def test_power_cuts_lose_no_acknowledged_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -9,12 +9,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from kvshim.base.types import EventKind, KeyRange, Revision
+from kvshim.base.types import KeyRange, Revision
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.mvcc.ranges import execute_range
 from kvshim.store.mvcc.store import Store
 from raft.core import Entry, EntryKind
+from tests.support.changes import changes_since
 from tests.support.kv_responses import message_of
 from tests.support.plain_requests import ranged
 from tests.system.sim.machine import TwiceApplied
@@ -82,9 +83,8 @@ class StoreModel:
             }
             leases = {record.id: (record.ttl, record.remaining_ttl) for record in view.leases()}
             since = Revision(max(self.compacted, 0) + 1)
-            events, _ = view.history(KeyRange(b"", None), since, view.revision, 1 << 30)
+            history = changes_since(view, since)
             held = (view.revision, view.compact_revision)
-        history = [(event.revision, event.key, event.kind is EventKind.DELETE) for event in events]
         wanted = [(e.revision, e.key, e.value is None) for e in self.events if e.revision >= since]
         for name, has, should in (
             ("(revision, compacted)", held, (self.revision, self.compacted)),

@@ -13,6 +13,7 @@ from typing import Any, TypeAlias
 
 import pytest
 
+from tests.support import tiny_limits
 from tests.support.messages import pattern, wording
 from tests.support.seeds import seeds
 from tests.system.sim.simulation import Simulation, simulate
@@ -25,6 +26,7 @@ FAILED = (347, 12328103)
 CHUNK = 20
 IN_CI = 120
 """The number of seeds in CI. `make test-all` runs the rest."""
+TINY_SEEDS = 8
 FULL = 2
 """A seed with three voters."""
 
@@ -54,6 +56,14 @@ def test_simulated_clusters_stay_safe_and_recover(
     on_files = sum(report.files for report in reports)
     record_property("simulation", (len(reports), on_files, events))
     print(f"seeds {chunk[0]} to {chunk[-1]}: {events} events")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("seed", seeds(TINY_SEEDS))
+def test_full_stack_stays_safe_and_recovers_with_tiny_limits(seed, monkeypatch):
+    tiny_limits.lower(monkeypatch)
+    Simulation(seed, full_stack=True).run()
 
 
 @pytest.mark.long

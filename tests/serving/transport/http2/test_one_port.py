@@ -2,9 +2,11 @@
 
 import asyncio
 import json
+import shutil
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from subprocess import PIPE
 
 import grpc
 import h11
@@ -158,6 +160,21 @@ async def test_each_message_of_a_stream_is_one_chunk():
         messages = [json.loads(await anext(chunks)) for _ in sizes]
         writer.close()
     assert [len(each["result"]["cancel_reason"]) for each in messages] == sizes
+
+
+@pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
+async def test_a_large_response_of_the_gateway_arrives_whole_over_http_2():
+    request = '{"create_request":{"start_revision":200000}}'
+    async with served() as (port, _), asyncio.timeout(30):
+        options = ("--silent", "--no-buffer", "--noproxy", "*", "--http2-prior-knowledge")
+        command = ("curl", *options, "--data", request, f"http://127.0.0.1:{port}/v3/watch")
+        curl = await asyncio.create_subprocess_exec(*command, stdout=PIPE, limit=1 << 20)
+        try:
+            message = json.loads(await curl.stdout.readline())
+        finally:
+            curl.kill()
+            await curl.wait()
+    assert len(message["result"]["cancel_reason"]) == 200_000
 
 
 async def test_a_timeout_in_the_middle_of_a_chunk_leaves_the_response_readable():

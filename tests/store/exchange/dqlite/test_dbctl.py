@@ -14,6 +14,8 @@ from kvshim.store.exchange.dqlite.dbctl import convert_backup, is_dbctl_backup
 from tests.support import dqlite
 from tests.support.messages import pattern, wording
 
+pytestmark = pytest.mark.tiny_limits
+
 FILES = {
     "b/0.key": b"/registry/events/a/e",
     "b/0.data": b"event",
@@ -96,6 +98,7 @@ BAD_ENDS = {
     "huge file": header("b/3.data", 1 << 60) + END,
     "huge header": header("x", 1 << 60, tarfile.XHDTYPE) + END,
     "negative size": header("b/3.data", -512) + END,
+    "data long after the end": END + bytes(5000) + b"x",
     "zeroed header": bytes(512) + tar([("b/3.key", b"k")]) + END,
 }
 

@@ -20,6 +20,8 @@ from tests.support import dqlite
 from tests.support.dqlite import MadeEntry, closed_name, flip_bit, segment, write_member
 from tests.support.messages import pattern, says, wording
 
+pytestmark = pytest.mark.tiny_limits
+
 LOG = dqlite.history(40, voters=(1, 2, 3))
 OLD, NEW = "snapshot-1-8-0", "snapshot-1-18-0"
 
