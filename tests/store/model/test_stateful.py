@@ -149,6 +149,15 @@ class Clients(RuleBasedStateMachine):
         request = rpc_pb2.LeaseRevokeRequest(ID=lease)
         self._same(self.server.apply(lease_revoke=request), self.reference.revoke(request))
 
+    @rule(lease=leases.filter(bool), leased=st.lists(keys, min_size=2, unique=True))
+    def use_a_lease_and_revoke_it(self, lease: int, leased: list[bytes]) -> None:
+        """The other rules seldom revoke a lease that has several keys."""
+        self.grant(lease, 60)
+        for key in leased:
+            self.put(rpc_pb2.PutRequest(key=key, lease=lease))
+        self.publish()
+        self.revoke(lease)
+
     @rule(request=watches, start=st.sampled_from([None, None, -6, -3, -1, 0, 1, 3]))
     def watch(self, request: rpc_pb2.WatchCreateRequest, start: int | None) -> None:
         """Watch from the present, a past or a future revision."""
