@@ -29,23 +29,21 @@ from kvshim.cli.service_urls import share_url_files, unusable_url_files
 from kvshim.cli.status_text import BACKUP_ADVICE
 from kvshim.cli.systemd import ServiceError, quoted
 from kvshim.cluster.operator.admin_socket import AdminError, NotBegun
-from kvshim.config import ClusterState, Config, LoadedConfig, UsageError, load
+from kvshim.config import ClusterState, LoadedConfig, UsageError, load
 from kvshim.config.arguments import parse_arguments
-from kvshim.config.backup_url import absolute_destination
 from kvshim.config.build_datastore import checked_endpoint
-from kvshim.config.environment import CONFIG_FILE_VARIABLE, as_flags
+from kvshim.config.environment import as_flags
 from kvshim.config.flag_tables import BY_NAME, env_name
-from kvshim.config.normalize import expand_path, normalize_variable
 from kvshim.config.service_variables import (
     SERVICE_BACKUP_DIR,
     SERVICE_DATA_DIR,
     VARIABLES,
     data_dir_of_variables,
-    service_variables,
     variables_text,
     with_variables,
 )
 from kvshim.config.values import parse_strings
+from kvshim.host import service_settings, service_state
 from kvshim.store.backend.datadir import DataDir, InUse, require_mounted, unrelated_files
 from kvshim.store.backend.member_file import Began, read_member
 from raft.paths import exists, is_dir
@@ -95,8 +93,8 @@ class _Start(Enum):
 
 def run(arguments: Sequence[str]) -> int:
     checked_endpoint(parse_arguments(arguments).settings)
-    flags = with_service_settings(as_flags(arguments, os.environ))
-    loaded = load(*_with_url_as_variable(flags))
+    flags = service_settings.with_service_settings(as_flags(arguments, os.environ))
+    loaded = load(*service_settings.with_url_as_variable(flags))
     if not isinstance(loaded, LoadedConfig):
         raise UsageError("pass --help or --version without install-service")
     data_dir = loaded.config.data_dir
@@ -104,7 +102,7 @@ def run(arguments: Sequence[str]) -> int:
     if failures := unusable_url_files(parse_arguments(arguments).settings.texts):
         raise ServiceError("; ".join(failures))
     has_file = parse_arguments(flags).settings.given("config-file")
-    if not holds_data(data_dir) and not has_file and "name" not in loaded.given:
+    if not service_settings.holds_data(data_dir) and not has_file and "name" not in loaded.given:
         flags.append(f"--name={platform.node() or loaded.config.name}")
     install(flags, data_dir)
     warn_of_failing_backups(flags)
@@ -113,7 +111,7 @@ def run(arguments: Sequence[str]) -> int:
 
 def warn_of_failing_backups(flags: Sequence[str]) -> None:
     """Wait a moment for the running node to try its backup destination."""
-    config, deadline = config_of(flags), time.monotonic() + _FIRST_BACKUP_SECONDS
+    config, deadline = service_settings.config_of(flags), time.monotonic() + _FIRST_BACKUP_SECONDS
     while config.backup is not None and time.monotonic() < deadline:
         try:
             view = node_at(config.data_dir).call(STATUS, StatusRequest(reuses_check=True)).view
@@ -127,58 +125,14 @@ def warn_of_failing_backups(flags: Sequence[str]) -> None:
         time.sleep(0.2)
 
 
-def with_service_settings(flags: Sequence[str]) -> list[str]:
-    """The flags, with the service's current settings, so that all are validated together."""
-    kept = service_variables()
-    given = parse_arguments(flags).settings
-    file = normalize_variable(kept.get(CONFIG_FILE_VARIABLE, ""))
-    if file and given.texts and not given.given("config-file"):
-        raise UsageError(f"the service reads all its settings from {file}: change them there")
-    for name in given.texts:
-        kept.pop(env_name(BY_NAME[name]), None)
-    if not given.given("data-dir") and not given.given("config-file"):
-        kept.setdefault(env_name(BY_NAME["data-dir"]), str(SERVICE_DATA_DIR))
-    return as_flags(flags, kept)
-
-
-def _with_url_as_variable(flags: Sequence[str]) -> tuple[list[str], dict[str, str]]:
-    """Flags and variables for `load`: a URL that came from a variable may hold a password."""
-    texts = parse_arguments(flags).settings.texts
-    variables = {"KVSHIM_DATASTORE_ENDPOINT": texts.pop("datastore-endpoint", "")}
-    return [f"--{name}={text}" for name, text in texts.items()], variables
-
-
-def settings_in(flags: Sequence[str]) -> dict[str, str]:
-    """The flags by name, with absolute paths."""
-    return {n: absolute(n, text) for n, text in parse_arguments(flags).settings.texts.items()}
-
-
-def config_of(flags: Sequence[str]) -> Config:
-    """Raises `KvshimError` if a node that has data could not start with these flags."""
-    loaded = load(*_with_url_as_variable(flags), joins=True)
-    if not isinstance(loaded, LoadedConfig):
-        raise UsageError("pass --help or --version alone")
-    return loaded.config
-
-
 def as_root(command: str) -> str:
     """The command for another machine. Where root works without sudo, that may not be installed."""
     return f"sudo {command}" if "SUDO_USER" in os.environ else command
 
 
-def has_systemd() -> bool:
-    """True if this machine was booted with systemd."""
-    return is_dir(Path("/run/systemd/system")) and shutil.which("systemctl") is not None
-
-
-def is_installed() -> bool:
-    """Does the service have settings on this machine?"""
-    return exists(VARIABLES)
-
-
 def require_root_and_systemd() -> None:
     """Raises `ServiceError`."""
-    if not has_systemd():
+    if not service_state.has_systemd():
         raise ServiceError(
             "cannot install a service, because systemd is not running: run kvshim directly"
         )
@@ -207,12 +161,16 @@ def _check_data_dir(data_dir: Path) -> None:
         )
     _check_links(data_dir)
     before = data_dir_of_variables()
-    if before != data_dir and holds_data(before) and not holds_data(data_dir):
+    if (
+        before != data_dir
+        and service_settings.holds_data(before)
+        and not service_settings.holds_data(data_dir)
+    ):
         raise ServiceError(
             f"the service has its data in {before}: to move it, stop the service, move the"
             f" directory to {data_dir}, and run this again"
         )
-    note = read_member(data_dir) if before != data_dir and is_installed() else None
+    note = read_member(data_dir) if before != data_dir and service_settings.is_installed() else None
     if note is not None and note.began is Began.REHEARSED:
         raise ServiceError(
             f"{data_dir} holds a restore rehearsal, which must not replace the service's node: run"
@@ -222,7 +180,11 @@ def _check_data_dir(data_dir: Path) -> None:
         others = unrelated_files(data_dir)
     except OSError as error:
         raise ServiceError(f"cannot use {data_dir}: {error.strerror or error}") from None
-    if others and str(data_dir.resolve()) in _SYSTEM_FOLDERS and not holds_data(data_dir):
+    if (
+        others
+        and str(data_dir.resolve()) in _SYSTEM_FOLDERS
+        and not service_settings.holds_data(data_dir)
+    ):
         raise ServiceError(
             f"the service's user would become the owner of {data_dir}, which other programs use:"
             f" pass a directory of its own, such as --data-dir={shell(data_dir / 'kvshim')}"
@@ -260,7 +222,7 @@ def open_between_starts(data_dir: Path) -> DataDir:
         try:
             return DataDir.open(data_dir)
         except InUse:
-            if not systemd.is_starting() or (deadline and time.monotonic() > deadline):
+            if not service_state.is_starting() or (deadline and time.monotonic() > deadline):
                 raise
         if deadline is None:
             deadline = time.monotonic() + _FAILED_START_SECONDS_MAX
@@ -276,7 +238,7 @@ def install(
     `credentials` are further variables for it. Raises `ServiceError` after restoring the previous
     settings, unless the start is only slow.
     """
-    texts = settings_in(flags)
+    texts = service_settings.settings_in(flags)
     os.umask(PUBLIC_UMASK)  # unit files are readable by all users
     make_user()
     user = _user_for(texts)
@@ -339,7 +301,7 @@ def _make_local_backup_folder(backup_to: str, user: str) -> None:
 
 def _lacks_backups(flags: Sequence[str], data_dir: Path) -> bool:
     """True if backups are off. Front ends and rehearsals do not need them."""
-    config, note = config_of(flags), read_member(data_dir)
+    config, note = service_settings.config_of(flags), read_member(data_dir)
     if config.datastore_endpoint:
         return False
     is_exempt = note is not None and (note.log_move.is_done or note.began is Began.REHEARSED)
@@ -394,18 +356,6 @@ def _save_settings(texts: Mapping[str, str], others: Mapping[str, str] | None = 
     variables |= others or {}
     before = VARIABLES.read_bytes() if exists(VARIABLES) else b""
     systemd.write(VARIABLES, with_variables(variables_text(before), variables), mode=0o600)
-
-
-def holds_data(directory: Path) -> bool:
-    return any(exists(directory / name) for name in ("raft.db", "joined.json"))
-
-
-def absolute(name: str, text: str) -> str:
-    """Make a path absolute, since the service has another working directory."""
-    if name == "backup-to":
-        return absolute_destination(text)
-    is_path = text and name.endswith(("-file", "-dir"))
-    return str(expand_path(text).absolute()) if is_path else text
 
 
 def is_hidden(path: Path) -> bool:

@@ -6,7 +6,6 @@ import hashlib
 import os
 import pwd
 import re
-import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
@@ -15,11 +14,11 @@ from importlib import resources
 from pathlib import Path
 from typing import Final
 
-from kvshim.base.advice import Step, last_error
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_atomically
 from kvshim.base.launch import UNIT
 from kvshim.config.service_variables import VARIABLES
+from kvshim.host import service_state
 from kvshim.store.backend.own_files import chown_own
 from raft.paths import exists
 
@@ -72,7 +71,7 @@ class ServiceState:
             *([UNIT_FILE] if exists(UNIT_FILE) else []),
         )
         texts = {path: _content(path) for path in kept}
-        return cls(texts, _property("User") or "root", is_active())
+        return cls(texts, service_state.unit_property("User") or "root", service_state.is_active())
 
     def restore(self, data_dir: Path) -> None:
         stop()
@@ -84,41 +83,22 @@ class ServiceState:
             else:
                 path.write_bytes(text)
         chown_data(data_dir, self.user)
-        _systemctl("daemon-reload")
+        service_state.systemctl("daemon-reload")
         if self.is_active:
-            _systemctl("start", "--no-block", UNIT)
+            service_state.systemctl("start", "--no-block", UNIT)
         else:
-            _systemctl("disable", UNIT)
+            service_state.systemctl("disable", UNIT)
 
 
 def _content(path: Path) -> bytes | None:
     return path.read_bytes() if exists(path) else None
 
 
-def is_known() -> bool:
-    """Does systemd know the unit?"""
-    return _systemctl("cat", UNIT).returncode == 0
-
-
-def is_starting() -> bool:
-    """Is the service not ready yet, or about to be restarted?"""
-    return _property("ActiveState") == "activating"
-
-
-def is_enabled() -> bool:
-    """Does the service run, or start at boot?"""
-    return is_active() or _property("UnitFileState") == "enabled"
-
-
-def is_active() -> bool:
-    return _property("ActiveState") == "active"
-
-
 def write_unit() -> None:
     """Write a unit for the running program, unless a package or the operator has installed one."""
     unit = resources.files("kvshim.cli").joinpath(UNIT).read_text()
     found = UNIT_FILE.read_text() if exists(UNIT_FILE) else ""
-    if is_known() and _digest(found) not in (_digest(unit), *_RELEASED_UNITS):
+    if service_state.is_known() and _digest(found) not in (_digest(unit), *_RELEASED_UNITS):
         return
     program = quoted(Path(sys.argv[0]).absolute())
     write(UNIT_FILE, unit.replace(f"ExecStart={_PROGRAM}", f"ExecStart={program}"))
@@ -156,13 +136,13 @@ def chown_data(data_dir: Path, user: str, logs: Sequence[str] = ()) -> None:
 
 def stop() -> None:
     """Stop the service, even while it starts."""
-    _systemctl("stop", UNIT)
+    service_state.systemctl("stop", UNIT)
 
 
 def start() -> None:
     """Enable the service, and start it without waiting. Raises `ServiceError`."""
     for step in (("daemon-reload",), ("enable", "--quiet", UNIT), ("start", "--no-block", UNIT)):
-        done = _systemctl(*step)
+        done = service_state.systemctl(*step)
         if done.returncode:
             reason = " ".join(done.stderr.split())
             raise ServiceError(f"systemctl {' '.join(step)} failed: {reason}")
@@ -171,44 +151,17 @@ def start() -> None:
 def wait_until_ready(seconds: float) -> bool:
     """False if the service is still starting after this time. Raises `ServiceError`."""
     deadline = time.monotonic() + seconds
-    while _property("Job") not in ("", "0"):
+    while service_state.unit_property("Job") not in ("", "0"):
         if time.monotonic() > deadline:
             return False
         time.sleep(0.1)
-    if _property("ActiveState") != "active":
+    if service_state.unit_property("ActiveState") != "active":
         raise _start_failure()
     return True
 
 
 def _start_failure() -> ServiceError:
     """The last error that the node printed, with its advice."""
-    finding, steps = latest_error()
+    finding, steps = service_state.latest_error()
     reason = finding or "see journalctl -u kvshim"
     return ServiceError(f"the service failed to start: {reason}").with_advice(steps)
-
-
-def has_failed() -> bool:
-    """Has the service's latest run ended with an error, or by a signal?"""
-    return _property("ExecMainStatus") not in ("", "0")
-
-
-def latest_error(since: float = 0) -> tuple[str, list[Step]]:
-    """The finding and the steps of the last error after this Unix time.
-
-    Both are empty if the service has become ready since, and if this user may not read the journal.
-    """
-    # Without --reverse, some versions take the first lines after --since instead of the last.
-    options = ["--lines=50", "--reverse", f"--since=@{int(since)}", "--output=cat", "--no-pager"]
-    command = ["journalctl", "--unit", UNIT, *options]
-    done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
-    lines = done.stdout.splitlines()[::-1]
-    starts = [number for number, line in enumerate(lines) if line.startswith("Started kvshim")]
-    return last_error(lines[max(starts, default=0) :])
-
-
-def _property(name: str) -> str:
-    return _systemctl("show", "--property", name, "--value", UNIT).stdout.strip()
-
-
-def _systemctl(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(["systemctl", *arguments], capture_output=True, text=True, check=False)

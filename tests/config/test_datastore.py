@@ -8,6 +8,7 @@ import pytest
 from kvshim.cli import service
 from kvshim.config import ConfigError
 from kvshim.config.datastore_url import split_schema, with_schema
+from kvshim.host import service_settings
 from pglog.connection_string import parse
 from tests.config.helpers import config_of, loaded, refusal
 from tests.support.messages import pattern, says, wording
@@ -123,7 +124,7 @@ def test_url_is_given_only_once():
 
 def test_service_keeps_a_password_that_came_from_a_variable(monkeypatch, tmp_path: Path):
     installed = []
-    monkeypatch.setattr(service, "service_variables", lambda: {VARIABLE: URL})
+    monkeypatch.setattr(service_settings, "service_variables", lambda: {VARIABLE: URL})
     monkeypatch.setattr(service, "check", lambda _: None)
     monkeypatch.setattr(service, "install", lambda flags, _: installed.extend(flags))
     service.run([f"--data-dir={tmp_path}"])

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.cli import service
 from kvshim.config import ConfigError, NoticeKind
 from kvshim.config.normalize import resolve_data_dir
+from kvshim.host import service_settings
 from tests.config.helpers import config_of, loaded, refusal
 from tests.support.messages import pattern, says, wording
 
@@ -176,5 +176,5 @@ def test_size_with_an_unknown_unit_is_refused_with_an_example() -> None:
 def test_relative_backup_directory_becomes_absolute(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert config_of(["--backup-to=backups"]).backup.url == str(tmp_path / "backups")
-    assert service.absolute("backup-to", "./backups") == str(tmp_path / "backups")
-    assert service.absolute("backup-to", "s3://bucket/x") == "s3://bucket/x"
+    assert service_settings.absolute("backup-to", "./backups") == str(tmp_path / "backups")
+    assert service_settings.absolute("backup-to", "s3://bucket/x") == "s3://bucket/x"

@@ -8,13 +8,14 @@ from kvshim.cli import service
 from kvshim.cli.main import main
 from kvshim.config import service_variables
 from kvshim.config.service_variables import SERVICE_DATA_DIR, service_data_dir
+from kvshim.host import service_settings
 
 LATIN_1_COMMENT = "# größere Platte\n".encode("latin-1")
 
 
 @pytest.fixture
 def file(tmp_path, monkeypatch):
-    for module in (service_variables, service):
+    for module in (service_variables, service, service_settings):
         monkeypatch.setattr(module, "VARIABLES", tmp_path / "variables")
     return tmp_path / "variables"
 

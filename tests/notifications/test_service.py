@@ -9,6 +9,7 @@ import pytest
 
 from kvshim.cli import service, systemd
 from kvshim.config.service_variables import variables_in
+from kvshim.host import service_settings, service_state
 from tests.support.messages import pattern, wording
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -21,14 +22,14 @@ def etc(monkeypatch):
     with tempfile.TemporaryDirectory(dir="/tmp") as name:
         folder = Path(name)
         folder.chmod(0o755)
-        monkeypatch.setattr(systemd, "_systemctl", lambda *_: Mock(returncode=0, stdout=""))
+        monkeypatch.setattr(service_state, "systemctl", lambda *_: Mock(returncode=0, stdout=""))
         monkeypatch.setattr(systemd, "wait_until_ready", lambda _: True)
         for constant in ("UNIT_FILE", "DROP_IN", "VARIABLES"):
             monkeypatch.setattr(systemd, constant, folder / constant)
         for flag in systemd.URL_COPIES:
             monkeypatch.setitem(systemd.URL_COPIES, flag, folder / flag)
         monkeypatch.setattr(service, "VARIABLES", systemd.VARIABLES)
-        monkeypatch.setattr(service, "service_variables", dict)
+        monkeypatch.setattr(service_settings, "service_variables", dict)
         monkeypatch.setattr(service, "check", lambda _: None)
         monkeypatch.setattr(service, "USER", "daemon")
         monkeypatch.setattr(service, "_HIDDEN", ())

@@ -13,11 +13,12 @@ import pytest
 
 from kvshim.admin.calls import AddNodeRequest
 from kvshim.base.errors import RequestTimedOut
-from kvshim.cli import service, systemd
+from kvshim.cli import service
 from kvshim.cli.cluster.setup import joining
 from kvshim.cli.main import main
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined
 from kvshim.config import LoadedConfig, load
+from kvshim.host import service_settings, service_state
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.store.backend.datadir import DataDir
@@ -407,8 +408,8 @@ async def test_interrupted_setup_of_a_joined_node_continues_beside_its_service(
     line = ["join", await add_node(tmp_path, capsys), f"--data-dir={second}"]
     assert await run(*line, *JOINING) == 0
     states = iter(["activating"] * looks_while_starting)
-    monkeypatch.setattr(systemd, "_property", lambda _: next(states, "active"))
-    monkeypatch.setattr(service, "service_variables", dict)
+    monkeypatch.setattr(service_state, "unit_property", lambda _: next(states, "active"))
+    monkeypatch.setattr(service_settings, "service_variables", dict)
     monkeypatch.setattr(service, "check", Mock())
     monkeypatch.setattr(joining, "check_before_joining", Mock())
     monkeypatch.setattr(joining, "complete_join", complete := Mock(return_value=0))

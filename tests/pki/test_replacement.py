@@ -8,8 +8,9 @@ from unittest.mock import AsyncMock, Mock, patch
 import pytest
 
 from kvshim.base.errors import RequestTimedOut
-from kvshim.cli import service, systemd
+from kvshim.cli import service
 from kvshim.cluster.joining.admission import TOKEN_TTL_SECONDS
+from kvshim.host import service_settings, service_state
 from kvshim.pki.files import Pki
 from kvshim.store.backend import kept_files
 from kvshim.store.backend.datadir import DataDir
@@ -170,7 +171,7 @@ async def test_move_continues_after_each_interruption(site):
 async def test_bare_command_is_refused_beside_a_service(site, monkeypatch):
     line = await site.line()
     monkeypatch.chdir(site.folder)
-    monkeypatch.setattr("kvshim.cli.service.is_installed", lambda: True)
+    monkeypatch.setattr("kvshim.host.service_settings.is_installed", lambda: True)
     assert await run(*line, "--no-start") == 2
     assert "--install-service" in site.capsys.readouterr().err
     site.require_unchanged()
@@ -180,14 +181,14 @@ async def test_replacement_waits_for_a_failing_start_but_not_for_a_running_servi
     site, monkeypatch
 ):
     line = [*await site.line(), "--install-service", f"--data-dir={site.data}"]
-    monkeypatch.setattr(service, "service_variables", dict)
+    monkeypatch.setattr(service_settings, "service_variables", dict)
     for name in ("check", "install"):
         monkeypatch.setattr(service, name, Mock())
     with closing(DataDir.open(site.data)) as node:
-        monkeypatch.setattr(systemd, "_property", lambda _: "active")
+        monkeypatch.setattr(service_state, "unit_property", lambda _: "active")
         assert await run(*line) == 1
         site.require_unchanged()
-        monkeypatch.setattr(systemd, "_property", lambda _: node.close() or "activating")
+        monkeypatch.setattr(service_state, "unit_property", lambda _: node.close() or "activating")
         assert await run(*line) == 0
     site.require_replaced()
 

@@ -18,6 +18,7 @@ LAYERS = [
     "cli pytest_plugin",
     "testing",
     "migration",
+    "host",
     "node inspection.ui",
     "inspection",
     "inspection.kubernetes node.front_ends",

@@ -35,6 +35,7 @@ from kvshim.config.service_variables import (
     service_variables,
 )
 from kvshim.config.url import is_local
+from kvshim.host import service_settings
 from kvshim.store.backend.member_file import read_member
 
 
@@ -75,7 +76,9 @@ def run(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
         raise KvshimError(
             "the running node is too old for --replace: restart it with this version of kvshim"
         )
-    is_service = service.is_installed() and data_dir.resolve() == service_data_dir().resolve()
+    is_service = (
+        service_settings.is_installed() and data_dir.resolve() == service_data_dir().resolve()
+    )
     by_setup = " --setup-for=" in answer.command and " --install-service" in answer.command
     say(service.as_root(answer.command) if by_setup else answer.command)
     minutes = max(1, round((answer.expires_ms / 1000 - time.time()) / 60))

@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 
 from kvshim.base.text import shell
-from kvshim.cli import service, systemd
+from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.become_node import become_node
 from kvshim.cli.cancellation import run_cancellable
@@ -49,6 +49,7 @@ from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.joiner_flags import advertised
 from kvshim.config.own_host import own_host
 from kvshim.config.url import ANYWHERE, Scheme, Url, parse_urls
+from kvshim.host import service_settings, service_state
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
 from raft.paths import exists
@@ -95,7 +96,7 @@ def run(arguments: Sequence[str]) -> int:
     flags = _with_environment(options.flags, os.environ)
     sets_up = options.installs and parse_arguments(flags).settings.text("setup-for") != "none"
     if options.installs:
-        flags = service.with_service_settings(flags)
+        flags = service_settings.with_service_settings(flags)
     elif options.replaces:
         _refuse_beside_service(flags)
     data_dir = _config(_with_advertised_urls(own_host, flags)).data_dir
@@ -147,7 +148,7 @@ def _config(flags: Sequence[str]) -> Config:
 def _service_has_joined(data_dir: Path, token: JoinToken, replaces: int) -> bool:
     """Was an earlier run of this command interrupted after it had started the service?"""
     pki = Pki.of(data_dir)
-    if not (systemd.is_active() and pki.exists() and (joined := Joined.load(data_dir))):
+    if not (service_state.is_active() and pki.exists() and (joined := Joined.load(data_dir))):
         return False
     return pki.ca_fingerprint() == token.ca_fingerprint and joined.member_id != replaces
 
@@ -161,7 +162,7 @@ def _own_host(options: _JoinOptions, data_dir: Path) -> str:
 def _refuse_beside_service(flags: Sequence[str]) -> None:
     """A replacement in the default directory would leave the service without its member."""
     given = parse_arguments(flags).settings.given
-    if not given("data-dir") and not given("config-file") and service.is_installed():
+    if not given("data-dir") and not given("config-file") and service_settings.is_installed():
         raise CommandUsageError(
             "kvshim runs as a service on this machine: run `systemctl stop kvshim`, then this"
             " command with --install-service; or pass --data-dir"
@@ -325,7 +326,7 @@ def _start_flags(given: Sequence[str], config: Config, joined: Joined) -> list[s
     elif not all(url.tls for url in config.listen_peer_urls):
         own["listen-peer-urls"] = ",".join(map(str, map(listen_url, parse_urls(urls))))
     texts = {**parse_arguments(given).settings.texts, **own}
-    return [f"--{name}={service.absolute(name, text)}" for name, text in texts.items()]
+    return [f"--{name}={service_settings.absolute(name, text)}" for name, text in texts.items()]
 
 
 def _join(

@@ -14,12 +14,11 @@ from kvshim.advice.machine import Machine
 from kvshim.advice.runners import Runner
 from kvshim.base.advice import Step, under
 from kvshim.base.errors import KvshimError, MemberRemoved, StartupError
-from kvshim.cli import systemd
-from kvshim.cli.service import has_systemd
 from kvshim.cluster.membership.duplicate_member import RunRefused, was_refused
 from kvshim.cluster.membership.removal import refuse_removed
 from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.config.service_variables import VARIABLES, is_service_data_dir
+from kvshim.host import service_state
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.member_file import KEEP_NAME, MEMBER_NAME, Began, read_member
 from raft.paths import exists
@@ -33,8 +32,8 @@ def explained(error: NoAnswer, data_dir: Path) -> KvshimError:
     here = own_machine(data_dir)
     if here.pod and here.pod.is_stopped:
         return NoAnswer("the node of this pod is stopped").with_advice([here.start()])
-    if is_service_data_dir(data_dir) and has_systemd() and systemd.is_known():
-        return error if systemd.is_active() else _about_service(data_dir)
+    if is_service_data_dir(data_dir) and service_state.has_systemd() and service_state.is_known():
+        return error if service_state.is_active() else _about_service(data_dir)
     if refusal := _recorded_refusal(data_dir):
         return refusal
     if _may_start(data_dir):
@@ -46,10 +45,10 @@ def explained(error: NoAnswer, data_dir: Path) -> KvshimError:
 def _about_service(data_dir: Path) -> KvshimError:
     here = Machine(str(data_dir.absolute()), Runner.SERVICE)
     start = [Step(f"start it, {_UNLESS}", here.start().command)] if _may_start(data_dir) else []
-    is_starting = systemd.is_starting()
+    is_starting = service_state.is_starting()
     # An error from before a restore or a recovery has rewritten this file no longer holds.
     record = data_dir / MEMBER_NAME
-    finding, steps = systemd.latest_error(record.stat().st_mtime if exists(record) else 0)
+    finding, steps = service_state.latest_error(record.stat().st_mtime if exists(record) else 0)
     if finding and is_starting:
         fix = Step(f"fix that, and systemd starts it again; its settings are in {VARIABLES}")
         return NoAnswer(f"the service has failed: {finding}").with_advice(steps or [fix])
@@ -58,7 +57,7 @@ def _about_service(data_dir: Path) -> KvshimError:
         return error.with_advice([*under("if that is fixed", start), *steps])
     if refusal := _recorded_refusal(data_dir):
         return refusal
-    if is_starting and systemd.has_failed():
+    if is_starting and service_state.has_failed():
         finding = "the service has exited, and systemd starts it again"
         return NoAnswer(finding).with_advice([_READ_JOURNAL])
     if is_starting:

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Final, Self
 
 from kvshim.base.errors import KvshimError
-from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.output import say
 from kvshim.config import ClusterState, Config, LoadedConfig, SetupFor, load
@@ -29,6 +28,7 @@ from kvshim.config.model import QUOTA_BYTES_DEFAULT
 from kvshim.config.own_host import is_own_host
 from kvshim.config.service_variables import service_data_dir
 from kvshim.config.url import ANYWHERE, Url, bind_problem, parse_url
+from kvshim.host import service_settings, service_state
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.recovery.offline.restored_member import OldCluster
 
@@ -67,7 +67,9 @@ class NodeFlags:
 
     def arguments(self) -> list[str]:
         """The command line, which works from any directory."""
-        return [f"--{name}={service.absolute(name, text)}" for name, text in self.texts.items()]
+        return [
+            f"--{name}={service_settings.absolute(name, text)}" for name, text in self.texts.items()
+        ]
 
     def changed(self, texts: Mapping[str, str]) -> Self:
         """A copy in which these flags override the current ones."""
@@ -85,13 +87,13 @@ def given_flags(arguments: Sequence[str], data_dir: Path, *, starts: bool) -> No
     flags = as_flags(arguments, {k: v for k, v in os.environ.items() if k != "ETCD_DATA_DIR"})
     as_service = not starts and is_for_service(data_dir)
     if as_service:
-        flags = service.with_service_settings(flags)
+        flags = service_settings.with_service_settings(flags)
     return replace(_for_data_dir(data_dir, flags), as_service=as_service)
 
 
 def rehearsal_flags(arguments: Sequence[str], data_dir: Path) -> NodeFlags:
     """The flags for a rehearsal. The environment and the service belong to the real node."""
-    if service.is_installed() and _is_service_data_dir(data_dir):
+    if service_settings.is_installed() and _is_service_data_dir(data_dir):
         raise CommandUsageError(
             f"the service would start a rehearsal in {data_dir} in place of the real node: choose"
             " another --data-dir"
@@ -121,14 +123,14 @@ def _for_data_dir(data_dir: Path, flags: Sequence[str]) -> NodeFlags:
 
 def is_for_service(data_dir: Path) -> bool:
     """Would `kvshim install-service` start a node on this directory?"""
-    return service.has_systemd() and _is_service_data_dir(data_dir)
+    return service_state.has_systemd() and _is_service_data_dir(data_dir)
 
 
 def _is_service_data_dir(data_dir: Path) -> bool:
     """Unlike `service_data_dir`, it knows that a config file without data-dir means the default."""
     used = service_data_dir()
     with suppress(KvshimError):
-        used = NodeFlags.of(service.with_service_settings([])).config.data_dir
+        used = NodeFlags.of(service_settings.with_service_settings([])).config.data_dir
     return used.resolve() == data_dir.resolve()
 
 

@@ -11,6 +11,7 @@ from kvshim.cli import service
 from kvshim.cli.data import restore, restore_flags
 from kvshim.config.joiner_flags import shared_flags
 from kvshim.config.url import parse_url
+from kvshim.host import service_settings, service_state
 from kvshim.pb.kvshim.member_pb2 import BackupRetention, Member
 from kvshim.pki.files import Pki
 from kvshim.recovery.offline.restored_member import OldCluster
@@ -51,12 +52,12 @@ def restoring(tmp_path, capsys):
 
 
 @pytest.fixture
-def service_settings(tmp_path, monkeypatch):
+def variables_of_service(tmp_path, monkeypatch):
     """The variables of a service whose data directory is `data`."""
     variables = {"ETCD_DATA_DIR": str(tmp_path / "data")}
-    monkeypatch.setattr(service, "service_variables", variables.copy)
-    monkeypatch.setattr(service, "has_systemd", lambda: True)
-    monkeypatch.setattr(service, "is_installed", lambda: True)
+    monkeypatch.setattr(service_settings, "service_variables", variables.copy)
+    monkeypatch.setattr(service_state, "has_systemd", lambda: True)
+    monkeypatch.setattr(service_settings, "is_installed", lambda: True)
     return variables
 
 
@@ -142,9 +143,9 @@ def test_restore_reads_the_environment(restoring, monkeypatch):
     assert "--quota-backend-bytes=8000000000" in start_flags(restoring([], "--address=10.0.0.1"))
 
 
-def test_restore_for_the_service_keeps_its_settings(restoring, service_settings):
-    service_settings["ETCD_INITIAL_ADVERTISE_PEER_URLS"] = "https://10.0.0.2:12380"
-    service_settings["ETCD_QUOTA_BACKEND_BYTES"] = "8000000000"
+def test_restore_for_the_service_keeps_its_settings(restoring, variables_of_service):
+    variables_of_service["ETCD_INITIAL_ADVERTISE_PEER_URLS"] = "https://10.0.0.2:12380"
+    variables_of_service["ETCD_QUOTA_BACKEND_BYTES"] = "8000000000"
     printed = restoring([member(1), member(2)])
     [install] = commands(printed, "kvshim install-service")
     join, _ = commands(printed, "kvshim join 10.0.0.2:12380#")
@@ -173,14 +174,14 @@ def test_rehearsal_takes_nothing_of_the_real_node(restoring, monkeypatch):
     assert not commands(printed, "kvshim join")
 
 
-def test_rehearsal_is_refused_in_the_directory_of_the_service(restoring, service_settings):
+def test_rehearsal_is_refused_in_the_directory_of_the_service(restoring, variables_of_service):
     with pytest.raises(KvshimError, match=pattern(wording("rehearsal.in_service_directory"))):
         restoring([member(1)], "--rehearse")
 
 
 def test_install_service_does_not_replace_the_node_by_a_rehearsal(restoring, tmp_path, monkeypatch):
     restoring([member(1)], "--rehearse")
-    monkeypatch.setattr(service, "is_installed", lambda: True)
+    monkeypatch.setattr(service_settings, "is_installed", lambda: True)
     monkeypatch.setattr(service, "_HIDDEN", ())
     with pytest.raises(KvshimError, match=pattern(wording("rehearsal.not_as_service"))):
         service._check_data_dir(tmp_path / "data")

@@ -10,8 +10,8 @@ import pytest
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.types import LeaseID
-from kvshim.cli import service
 from kvshim.cli.data import export_data, import_data
+from kvshim.host import service_settings, service_state
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.apply.members import cluster_of, members_of, store_cluster, store_members
 from kvshim.store.backend.member_file import Began, MemberNote, write_member
@@ -52,9 +52,9 @@ def digest(store: Store) -> int:
 def test_import_advises_the_service_only_for_its_own_directory(
     tmp_path, monkeypatch, capsys, folder, word
 ):
-    monkeypatch.setattr(service, "has_systemd", lambda: True)
+    monkeypatch.setattr(service_state, "has_systemd", lambda: True)
     variables = {"ETCD_DATA_DIR": str(tmp_path / "service")}
-    monkeypatch.setattr(service, "service_variables", variables.copy)
+    monkeypatch.setattr(service_settings, "service_variables", variables.copy)
     with closing(open_store(tmp_path / "kv-2.db")) as store:
         fill(store, 1)
         with store.write() as batch:

@@ -10,6 +10,7 @@ import pytest
 from kvshim.base.errors import KvshimError
 from kvshim.cli import service
 from kvshim.config.service_variables import variables_in, with_variables
+from kvshim.host import service_settings
 from kvshim.migration.k0s import K0s
 from kvshim.migration.k3s import K3s
 from kvshim.migration.microk8s import MicroK8s
@@ -63,16 +64,18 @@ def test_service_variables_are_parsed_as_by_systemd():
 
 def test_install_service_checks_new_flags_with_the_present_settings(monkeypatch):
     kept = "ETCD_DATA_DIR=/data/kv\nETCD_NAME=one\nKVSHIM_CLIENT_TLS=true\n"
-    monkeypatch.setattr(service, "service_variables", lambda: variables_in(kept))
-    flags = service.with_service_settings(["--name=two"])
+    monkeypatch.setattr(service_settings, "service_variables", lambda: variables_in(kept))
+    flags = service_settings.with_service_settings(["--name=two"])
     assert set(flags) == {"--name=two", "--data-dir=/data/kv", "--client-tls=true"}
-    monkeypatch.setattr(service, "service_variables", lambda: {"ETCD_CONFIG_FILE": "/etc/kv.yaml"})
+    monkeypatch.setattr(
+        service_settings, "service_variables", lambda: {"ETCD_CONFIG_FILE": "/etc/kv.yaml"}
+    )
     with pytest.raises(
         KvshimError, match=pattern(wording("service.settings_in_file", file="/etc/kv.yaml"))
     ):
-        service.with_service_settings(["--name=two"])
-    monkeypatch.setattr(service, "service_variables", dict)
-    assert service.with_service_settings([]) == ["--data-dir=/var/lib/kvshim"]
+        service_settings.with_service_settings(["--name=two"])
+    monkeypatch.setattr(service_settings, "service_variables", dict)
+    assert service_settings.with_service_settings([]) == ["--data-dir=/var/lib/kvshim"]
 
 
 def test_service_as_root_may_use_files_of_other_users():
@@ -110,7 +113,7 @@ def test_install_service_adds_nothing_to_a_config_file(monkeypatch, tmp_path):
     file = tmp_path / "kv.yaml"
     file.write_text(f"data-dir: {tmp_path / 'data'}\n")
     installed = []
-    monkeypatch.setattr(service, "service_variables", dict)
+    monkeypatch.setattr(service_settings, "service_variables", dict)
     monkeypatch.setattr(service, "check", lambda _: None)
     monkeypatch.setattr(service, "install", lambda flags, _: installed.extend(flags))
     service.run([f"--config-file={file}"])

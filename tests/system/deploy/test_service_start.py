@@ -23,6 +23,7 @@ from kvshim.cli.main import main
 from kvshim.cluster.operator.status_values import with_diagnosis
 from kvshim.config import service_variables
 from kvshim.config.service_variables import variables_in
+from kvshim.host import service_state
 from kvshim.logs import LogEvent
 from tests.recovery.data_dirs import formed
 from tests.support.datastore import REPOSITORY
@@ -80,7 +81,7 @@ class Systemd(Server):
 @pytest.fixture
 def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Systemd]:
     made = Systemd(tmp_path)
-    monkeypatch.setattr(systemd, "_systemctl", made.systemctl)
+    monkeypatch.setattr(service_state, "systemctl", made.systemctl)
     monkeypatch.setattr(systemd, "UNIT_FILE", tmp_path / "unit")
     monkeypatch.setattr(systemd, "DROP_IN", tmp_path / "drop-in")
     for module in (systemd, service):

@@ -38,6 +38,7 @@ from kvshim.config.managed_files import (
     credentials_for,
 )
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR, service_variables, variables_in
+from kvshim.host import service_settings
 from kvshim.inspection.scratch import scratch_dir
 from raft.paths import exists, is_dir
 
@@ -202,7 +203,7 @@ def _ask_for_destination() -> str:
         except ValueError as reason:
             say(f"That is not a destination: {reason}.")
         else:
-            return service.absolute("backup-to", url)
+            return service_settings.absolute("backup-to", url)
     return str(SERVICE_BACKUP_DIR)
 
 

@@ -13,7 +13,7 @@ import click
 from kvshim.base.advice import Step, under
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
-from kvshim.cli import service, systemd
+from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError, FilePath, run_command
 from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cluster.setup.choices import Choices, holds_backups, require_share
@@ -29,6 +29,7 @@ from kvshim.config.flag import Passing
 from kvshim.config.flag_tables import names_with
 from kvshim.config.managed_files import FETCHED_FLAGS
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
+from kvshim.host import service_settings, service_state
 from kvshim.pki.files import Pki
 
 CLIENT_SETTINGS: Final = {"client-tls": "true", "listen-client-urls": "https://0.0.0.0:2379"}
@@ -104,7 +105,7 @@ def _setup(
     does. To add machines, run `kvshim add-node`.
     """
     named = [f"--{name.replace('_', '-')}={v}" for name, v in settings.items() if v is not None]
-    given = service.settings_in(as_flags([*flags, *named], os.environ))
+    given = service_settings.settings_in(as_flags([*flags, *named], os.environ))
     chooses = no_backups or no_encryption or new_key or credentials_file or new_cluster
     if member and (chooses or given.keys() & FETCHED_FLAGS):
         raise CommandUsageError("--from takes that member's settings, so pass no others with it")
@@ -112,7 +113,7 @@ def _setup(
         raise CommandUsageError("--no-backups and --backup-to cannot be used together")
     plan = _plan(given)
     data_dir = plan.config.data_dir
-    founds = not service.holds_data(data_dir)
+    founds = not service_settings.holds_data(data_dir)
     target = SetupTarget(plan.config.setup_for, node_has_data=not founds)
     target.refuse_other_store()
     if member and not Pki.of(data_dir).exists():
@@ -125,7 +126,9 @@ def _setup(
     if founds and not new_cluster:
         _refuse_if_used(plan, target)
     # An interrupted first run has left data, but no service.
-    has_served = not founds and (_STATE in plan.saved or systemd.is_enabled() or target.has_run)
+    has_served = not founds and (
+        _STATE in plan.saved or service_state.is_enabled() or target.has_run
+    )
     is_new_cluster = founds or (not has_served and was_founded(data_dir))
     _choose_clients(plan, target, has_served=has_served)
     if member:
@@ -156,7 +159,7 @@ def _setup(
 def _plan(given: Mapping[str, str]) -> SetupPlan:
     """The service's settings with the given ones. Raises `KvshimError` if there can be none."""
     service.require_root_and_systemd()
-    saved = service.settings_in(service.with_service_settings([]))
+    saved = service_settings.settings_in(service_settings.with_service_settings([]))
     if file := given.get("config-file") or saved.get("config-file"):
         raise CommandUsageError(
             f"the service reads all its settings from {file}: change them there"

@@ -21,6 +21,7 @@ from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.setup_messages import SetupRequest
 from kvshim.config import Config
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
+from kvshim.host import service_settings
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
 from raft.paths import is_dir
@@ -61,7 +62,8 @@ def _refuse_own_cluster(data_dir: Path, token: JoinToken) -> None:
 def complete_join(flags: Sequence[str], address: str, joined: Joined | None) -> int:
     """Set up a node that has joined through `address`, and return the exit code."""
     plan = SetupPlan(
-        service.settings_in(service.with_service_settings([])), service.settings_in(flags)
+        service_settings.settings_in(service_settings.with_service_settings([])),
+        service_settings.settings_in(flags),
     )
     voters = [
         url for m in (joined.members if joined else ()) if not m.learner for url in m.peer_urls

@@ -26,6 +26,7 @@ from kvshim.config.service_variables import (
     variables_text,
 )
 from kvshim.config.values import parse_duration
+from kvshim.host import service_settings, service_state
 from raft.paths import exists
 
 
@@ -45,7 +46,7 @@ class SetupPlan:
     @property
     def config(self) -> Config:
         """Raises `KvshimError` if a node could not start with these settings."""
-        return service.config_of(self.flags)
+        return service_settings.config_of(self.flags)
 
     @property
     def flags(self) -> list[str]:
@@ -103,7 +104,7 @@ class SetupPlan:
         yield from (f"{path}, readable only by the user {service.USER}" for path in self.files)
         if not self._needs_start:
             return
-        if not systemd.is_known():
+        if not service_state.is_known():
             yield str(systemd.UNIT_FILE)
         yield str(systemd.DROP_IN)
         yield f"{VARIABLES}, with:"
@@ -149,12 +150,16 @@ class SetupPlan:
     @property
     def _needs_start(self) -> bool:
         """The node reads its files again by itself."""
-        return bool(self.changed or self.credentials) or not systemd.is_active()
+        return bool(self.changed or self.credentials) or not service_state.is_active()
 
 
 def _take_uid(uid: int | None) -> None:
     """A service that has never run takes it, if it is free."""
-    if uid and not systemd.is_enabled() and all(user.pw_uid != uid for user in pwd.getpwall()):
+    if (
+        uid
+        and not service_state.is_enabled()
+        and all(user.pw_uid != uid for user in pwd.getpwall())
+    ):
         with suppress(OSError):
             subprocess.run(
                 ["usermod", f"--uid={uid}", service.USER], capture_output=True, check=False

@@ -1,0 +1,66 @@
+"""The service's settings as a node's flags, and whether its directory holds data."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from kvshim.config import Config, LoadedConfig, UsageError, load
+from kvshim.config.arguments import parse_arguments
+from kvshim.config.backup_url import absolute_destination
+from kvshim.config.environment import CONFIG_FILE_VARIABLE, as_flags
+from kvshim.config.flag_tables import BY_NAME, env_name
+from kvshim.config.normalize import expand_path, normalize_variable
+from kvshim.config.service_variables import SERVICE_DATA_DIR, VARIABLES, service_variables
+from raft.paths import exists
+
+
+def is_installed() -> bool:
+    """Does the service have settings on this machine?"""
+    return exists(VARIABLES)
+
+
+def holds_data(directory: Path) -> bool:
+    return any(exists(directory / name) for name in ("raft.db", "joined.json"))
+
+
+def with_service_settings(flags: Sequence[str]) -> list[str]:
+    """The flags, with the service's current settings, so that all are validated together."""
+    kept = service_variables()
+    given = parse_arguments(flags).settings
+    file = normalize_variable(kept.get(CONFIG_FILE_VARIABLE, ""))
+    if file and given.texts and not given.given("config-file"):
+        raise UsageError(f"the service reads all its settings from {file}: change them there")
+    for name in given.texts:
+        kept.pop(env_name(BY_NAME[name]), None)
+    if not given.given("data-dir") and not given.given("config-file"):
+        kept.setdefault(env_name(BY_NAME["data-dir"]), str(SERVICE_DATA_DIR))
+    return as_flags(flags, kept)
+
+
+def settings_in(flags: Sequence[str]) -> dict[str, str]:
+    """The flags by name, with absolute paths."""
+    return {n: absolute(n, text) for n, text in parse_arguments(flags).settings.texts.items()}
+
+
+def config_of(flags: Sequence[str]) -> Config:
+    """Raises `KvshimError` if a node that has data could not start with these flags."""
+    loaded = load(*with_url_as_variable(flags), joins=True)
+    if not isinstance(loaded, LoadedConfig):
+        raise UsageError("pass --help or --version alone")
+    return loaded.config
+
+
+def with_url_as_variable(flags: Sequence[str]) -> tuple[list[str], dict[str, str]]:
+    """Flags and variables for `load`: a URL that came from a variable may hold a password."""
+    texts = parse_arguments(flags).settings.texts
+    variables = {"KVSHIM_DATASTORE_ENDPOINT": texts.pop("datastore-endpoint", "")}
+    return [f"--{name}={text}" for name, text in texts.items()], variables
+
+
+def absolute(name: str, text: str) -> str:
+    """Make a path absolute, since the service has another working directory."""
+    if name == "backup-to":
+        return absolute_destination(text)
+    is_path = text and name.endswith(("-file", "-dir"))
+    return str(expand_path(text).absolute()) if is_path else text
