@@ -10,19 +10,20 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import click
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.config.service_variables import service_data_dir
+from kvshim.host import distributions
+from kvshim.host.distribution import UsedStore
 
 if TYPE_CHECKING:
     from kvshim.migration.distribution import Distribution
     from kvshim.pki.client_files import ClientFiles
 
-ROOT: Final = Path("/")
 
 distribution_option = click.option(
     "--distribution",
@@ -37,7 +38,7 @@ def installed_distribution(chosen: str | None) -> Distribution:
 
     if os.geteuid() != 0:
         raise KvshimError("only root can read a distribution's files: run this command with sudo")
-    return find_distribution(ROOT, chosen)
+    return find_distribution(distributions.ROOT, chosen)
 
 
 def new_certificate_lines(data_dir: Path) -> Iterator[str]:
@@ -85,11 +86,10 @@ def _served_by(data_dir: Path) -> Distribution | None:
     """The distribution that uses the node of this data directory, if that is the service's."""
     if data_dir.resolve() != service_data_dir().resolve():
         return None
-    from kvshim.migration.api_server import uses_this_machine
     from kvshim.migration.detection import find_distribution
 
     with suppress(KvshimError, OSError):
-        if uses_this_machine(found := find_distribution(ROOT)):
+        if (found := find_distribution(distributions.ROOT)).store is UsedStore.KVSHIM:
             return found
     return None
 

@@ -3,21 +3,36 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
+from kvshim.base.errors import KvshimError
 from kvshim.config import Config, LoadedConfig, UsageError, load
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.backup_url import absolute_destination
 from kvshim.config.environment import CONFIG_FILE_VARIABLE, as_flags
 from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.normalize import expand_path, normalize_variable
-from kvshim.config.service_variables import SERVICE_DATA_DIR, VARIABLES, service_variables
+from kvshim.config.service_variables import (
+    SERVICE_DATA_DIR,
+    VARIABLES,
+    service_data_dir,
+    service_variables,
+)
 from raft.paths import exists
 
 
 def is_installed() -> bool:
     """Does the service have settings on this machine?"""
     return exists(VARIABLES)
+
+
+def uses_data_dir(data_dir: Path) -> bool:
+    """Would the service start a node there? A config file without data-dir means the default."""
+    used = service_data_dir()
+    with suppress(KvshimError):
+        used = config_of(with_service_settings([])).data_dir
+    return used.resolve() == data_dir.resolve()
 
 
 def holds_data(directory: Path) -> bool:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 
 from kvshim.base.errors import KvshimError, os_errors_as
-from kvshim.config.own_host import is_own_host
-from kvshim.config.url import parse_url
-from kvshim.migration.distribution import Distribution, MigrationError
+from kvshim.host.distribution import DistributionSettings
+from kvshim.migration.distribution import MigrationError
 from kvshim.migration.sources import StoreEndpoint
 from kvshim.pki.certificates import PkiError, inspect, is_issued_by_kvshim, load_key
 from kvshim.pki.client_files import ClientFiles, copy_over
@@ -24,11 +23,12 @@ class ApiServerCertificate:
     files: ClientFiles
 
     @classmethod
-    def of(cls, found: Distribution) -> ApiServerCertificate:
+    def of(cls, found: DistributionSettings) -> ApiServerCertificate:
         """Raises `KvshimError` if the API server has other files, which may have other uses."""
-        if found.external is None:
+        if found.etcd is None:
             raise MigrationError(f"{found.name} {found.own_store}: see {found.page}")
-        login = found.external.credentials
+        endpoint = StoreEndpoint.of(*astuple(found.etcd))
+        login = endpoint.credentials
         if not (login.ca_file and login.cert_file and login.key_file):
             raise MigrationError(f"{found.name} uses no client certificate: see {found.page}")
         files = ClientFiles(login.ca_file, login.cert_file, login.key_file)
@@ -43,7 +43,7 @@ class ApiServerCertificate:
                     f"{found.name} reads {path}, which kvshim did not issue: renew it with the"
                     " program that did"
                 )
-        return cls(found.external.url, files)
+        return cls(endpoint.url, files)
 
     def replace(self, new: ClientFiles) -> None:
         """Try the new files first: they may be of another cluster. Raises `KvshimError`."""
@@ -80,14 +80,3 @@ def _check_as_issued(files: ClientFiles) -> None:
         load_key(key)
     except PkiError:
         raise PkiError(f"{files.key} is encrypted, damaged or not from kvshim") from None
-
-
-def uses_this_machine(found: Distribution) -> bool:
-    """Whether the distribution expects an external etcd on its own machine."""
-    if found.external is None:
-        return False
-    try:
-        url = parse_url(found.external.url)
-    except ValueError:
-        return False
-    return url.is_unix or is_own_host(url.host)

@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from kvshim.migration.distribution import BY_HAND, Distribution, MigrationError
+from kvshim.host.distribution import UnsupportedSettings
+from kvshim.host.distributions import installed
+from kvshim.migration.distribution import BY_HAND, Distribution, MigrationError, unsupported
 from kvshim.migration.k0s import K0s
 from kvshim.migration.k3s import K3s
-from kvshim.migration.microk8s import SNAP_DATA, MicroK8s
-from kvshim.migration.units import unit_files
+from kvshim.migration.microk8s import MicroK8s
 from raft.paths import exists
 
-_READERS: Final[dict[str, Callable[[Path], Distribution]]] = {
-    "k3s": K3s,
-    "k0s": K0s,
-    "microk8s": MicroK8s,
-}
+_MOVABLE: Final = {each.kind: each for each in (K3s, K0s, MicroK8s)}
 
 _BY_HAND: Final = f"which this command does not support: {BY_HAND}"
 _WORKER: Final = "which needs no change: run this command on a control plane node"
@@ -34,23 +30,17 @@ _OTHERS: Final = {
 }
 
 
-def installed_distributions(root: Path) -> list[str]:
-    """Their names, as in --distribution."""
-    installed = {
-        "k3s": bool(unit_files(root, K3s.unit)),
-        "k0s": bool(unit_files(root, K0s.unit)),
-        "microk8s": exists(root / SNAP_DATA / "args"),
-    }
-    return [name for name in _READERS if installed[name]]
-
-
 def find_distribution(root: Path, chosen: str | None = None) -> Distribution:
     """Read the configuration of the only distribution, or the chosen one. Raises `KvshimError`."""
-    found = [name for name in installed_distributions(root) if chosen in (None, name)]
+    found = [kind for kind in installed(root) if kind in _MOVABLE and chosen in (None, kind.value)]
     if len(found) > 1:
-        raise MigrationError(f"found {' and '.join(found)}: choose one with --distribution")
+        names = " and ".join(kind.value for kind in found)
+        raise MigrationError(f"found {names}: choose one with --distribution")
     if found:
-        return _READERS[found[0]](root)
+        try:
+            return _MOVABLE[found[0]](root)
+        except UnsupportedSettings as error:
+            raise unsupported(error.what) from None
     for path, what in _OTHERS.items():
         if chosen is None and exists(root / path):
             raise MigrationError(f"found {what}")

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from enum import Enum, auto
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
-from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
+from kvshim.host.distribution import DistributionError, DistributionSettings
 from kvshim.migration.sources import StoreEndpoint, StoreLocation
 
 ENDPOINT: Final = "https://127.0.0.1:2379"
@@ -20,7 +20,7 @@ ENDPOINT: Final = "https://127.0.0.1:2379"
 BY_HAND: Final = "to migrate by hand, see docs/migrating.md#by-hand"
 
 
-class MigrationError(KvshimError):
+class MigrationError(DistributionError):
     """This machine cannot be migrated or checked. The message says why."""
 
 
@@ -86,32 +86,25 @@ class Leftover:
     commands: Sequence[str] = ()
 
 
-class Distribution(Protocol):
-    """A distribution with its effective configuration on this machine."""
+class Distribution(DistributionSettings):
+    """An installed distribution, and how it moves to kvshim."""
 
-    name: str
-    page: str
-    unit: str
-    """The systemd service that runs the API server."""
-    files: Sequence[Path]
-    """The files that the configuration was read from."""
-    prefix: str
-    prefix_setting: str
-    kubectl: Sequence[str]
-    kubeconfig: Path
-    external: StoreEndpoint | None
-    """The external etcd that it uses, which may be kvshim."""
-    own_store: str = "is still configured to use its own store"
-    """Why it uses no external etcd, after its name."""
+    @property
+    def external(self) -> StoreEndpoint | None:
+        """The external etcd that it uses, which may be kvshim."""
+        return None if self.etcd is None else StoreEndpoint.of(*astuple(self.etcd))
 
     def procedure(self) -> MigrationProcedure:
         """Raises `KvshimError`, which names the setting that is not supported."""
+        raise NotImplementedError
 
     def old_store(self) -> StoreLocation | None:
         """The store that was in use before the move, if it is still known."""
+        raise NotImplementedError
 
     def leftover(self) -> Leftover | None:
         """None if the old store is off and stays off."""
+        raise NotImplementedError
 
 
 def unsupported(what: str) -> MigrationError:
@@ -139,11 +132,6 @@ def dropped_settings(etcd_flags: Mapping[str, str]) -> list[str]:
         " pass it to `kvshim install-service` on every server (docs/configuration.md)"
     )
     return [warning]
-
-
-def key_prefix(setting: str) -> str:
-    """The beginning of all keys, as the API server derives it from --etcd-prefix."""
-    return f"/{(setting or 'registry').strip('/')}".rstrip("/")
 
 
 def original(path: Path) -> Path:

@@ -10,8 +10,8 @@ from typing import Final
 
 from kvshim.base.errors import os_errors_as
 from kvshim.base.text import shell
+from kvshim.host.units import UnitCommand
 from kvshim.migration.distribution import BY_HAND, ENDPOINT, MigrationError
-from kvshim.migration.units import UnitCommand
 from raft.paths import exists
 
 ETCD_UNIT: Final = "k0s-old-etcd"

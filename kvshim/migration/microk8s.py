@@ -10,6 +10,9 @@ from typing import Final
 
 from kvshim.base.text import shell
 from kvshim.config.own_host import is_own_host
+from kvshim.host.distribution import DistributionError
+from kvshim.host.foreign_settings import parse_yaml, read_text, scalars
+from kvshim.host.microk8s import ETCD_FLAGS, MicroK8sSettings
 from kvshim.migration.distribution import (
     ENDPOINT,
     Distribution,
@@ -19,20 +22,15 @@ from kvshim.migration.distribution import (
     MigrationProcedure,
     MigrationStep,
     keep_copy,
-    key_prefix,
     original,
     refuse_overrides,
     unsupported,
     write_lines,
 )
-from kvshim.migration.settings import flags_in, parse_yaml, read_text, scalars, split_words
 from kvshim.migration.sources import StoreEndpoint, StoreFiles, StoreLocation
 from kvshim.store.exchange.dqlite.directory import is_dqlite_directory
 from raft.paths import exists
 
-SNAP_DATA: Final = "var/snap/microk8s/current"
-
-_REPLACED: Final = ("etcd-servers", "etcd-cafile", "etcd-certfile", "etcd-keyfile")
 _API_SERVER: Final = "microk8s.daemon-{apiserver-kicker,kubelite}"
 """The kicker starts kubelite when the machine's addresses change."""
 _DQLITE: Final = "microk8s.daemon-k8s-dqlite"
@@ -48,42 +46,25 @@ _HABITS: Final = (
 )
 
 
-class MicroK8s(Distribution):
-    """A control plane node of MicroK8s."""
-
-    name = "MicroK8s"
-    page = "docs/microk8s.md"
-    unit = "snap.microk8s.daemon-kubelite"
-    prefix_setting = "--etcd-prefix"
+class MicroK8s(MicroK8sSettings, Distribution):
+    """The steps of a control plane node of MicroK8s."""
 
     def __init__(self, root: Path) -> None:
-        self._root, self._snap = root, root / SNAP_DATA
-        if exists(self._snap / "var/lock/clustered.lock"):
-            raise MigrationError(
-                "this MicroK8s is a worker, which needs no change: run this command on a control"
-                " plane node"
-            )
-        if not exists(self._snap / "var/lock/ha-cluster"):
-            raise unsupported("the addon ha-cluster disabled, where flanneld shares the etcd")
-        self._args, dqlite_args = self._snap / "args/kube-apiserver", self._snap / "args/k8s-dqlite"
-        self.files = [path for path in (self._args, dqlite_args) if exists(path)]
-        self._flags = self._read(self._args)
-        dqlite = self._read(dqlite_args) if exists(dqlite_args) else {}
-        self._backend = Path(dqlite.get("storage-dir") or self._snap / "var/kubernetes/backend")
-        self._lock = self._snap / "var/lock/no-k8s-dqlite"
-        self.cluster_lock = self._snap / "var/lock/no-cert-reissue"
+        super().__init__(root)
+        dqlite = self.dqlite_flags
+        self._backend = Path(dqlite.get("storage-dir") or self.snap_dir / "var/kubernetes/backend")
+        self._lock = self.snap_dir / "var/lock/no-k8s-dqlite"
+        self.cluster_lock = self.snap_dir / "var/lock/no-cert-reissue"
         self._socket = StoreEndpoint(dqlite.get("listen", ""))
-        self.prefix = key_prefix(self._flags.get("etcd-prefix", ""))
-        self.kubectl = ["microk8s", "kubectl"]
-        self.kubeconfig = self._snap / "credentials/client.config"
-        used = StoreEndpoint.of(*(self._flags.get(name, "") for name in _REPLACED))
-        self.external = used if used.url and "/kine.sock" not in used.url else None
 
     def procedure(self) -> MigrationProcedure:
-        if not self._socket.url or "etcd-servers" not in self._flags:
+        if not self._socket.url or "etcd-servers" not in self.api_server_flags:
             raise unsupported("a MicroK8s that has no k8s-dqlite service")
-        refuse_overrides({k: v for k, v in self._flags.items() if k not in _REPLACED}, self._args)
-        roles, certificates = self._roles(), self._snap / "certs/kvshim"
+        refuse_overrides(
+            {k: v for k, v in self.api_server_flags.items() if k not in ETCD_FLAGS},
+            self.api_server_args,
+        )
+        roles, certificates = self._roles(), self.certificates
         running = MigrationProcedure(
             store="Dqlite",
             source=self._socket,
@@ -96,14 +77,14 @@ class MicroK8s(Distribution):
             certificates=certificates,
             switch=self._switch(certificates),
             start=[f"snap start --enable {_API_SERVER}"],
-            kept=[self._backend, self._args],
+            kept=[self._backend, self.api_server_args],
             landmark=self._backend / "cluster.yaml",
             undo=[f"rm -f {shell(self._lock)}", f"snap start --enable {_DQLITE}"],
             stopped_backups=["`microk8s dbctl backup`", f"your own copies of {self._backend}"],
             notes=[
                 "Never `snap revert` to a revision from before the move: it has the old Dqlite.",
-                f"Keep a copy of certs, credentials and args in {self._snap}: a restored cluster "
-                "needs them.",
+                f"Keep a copy of certs, credentials and args in {self.snap_dir}: a restored"
+                " cluster needs them.",
             ],
             afterwards=_HABITS,
         )
@@ -132,28 +113,18 @@ class MicroK8s(Distribution):
 
     def lost_cluster_lock(self) -> bool:
         """`join` creates the lock and the token on both nodes. `leave` removes only the lock."""
-        was_clustered = exists(self._snap / "credentials/callback-token.txt")
+        was_clustered = exists(self.snap_dir / "credentials/callback-token.txt")
         return was_clustered and not exists(self.cluster_lock)
 
     def _is_running(self) -> bool:
         return bool(self._socket.url) and self._socket.serves_reads()
-
-    def _read(self, path: Path) -> dict[str, str]:
-        """MicroK8s evaluates the file as the words of a shell array."""
-        text = re.sub(r"(?m)(^|\s)#.*", "", read_text(path))
-        folders = {"DATA": str(self._snap), "COMMON": str(self._snap.with_name("common"))}
-        words = [
-            re.sub(r"\$\{?SNAP_(DATA|COMMON)}?", lambda found: folders[found[1]], word)
-            for word in split_words(text, path)
-        ]
-        return dict(flags_in(words))
 
     def _roles(self) -> dict[str, str]:
         """Dqlite's members, by their host."""
         path = self._backend / "cluster.yaml"
         try:
             listed = parse_yaml(read_text(path), path)
-        except MigrationError:
+        except DistributionError:
             listed = None
         members = [scalars(each) for each in listed] if isinstance(listed, list) else []
         if not members or not all(":" in each.get("Address", "") for each in members):
@@ -177,17 +148,18 @@ class MicroK8s(Distribution):
 
     def _switch(self, certificates: Path) -> list[str]:
         names = "--etcd-(servers|cafile|certfile|keyfile)"
-        for line in re.sub("#.*", "", read_text(self._args)).splitlines():
+        for line in re.sub("#.*", "", read_text(self.api_server_args)).splitlines():
             if re.search(names, line) and not re.fullmatch(rf"\s*{names}[= ]\S+\s*", line):
                 raise MigrationError(
-                    f"the steps cannot edit {self._args}: put each --etcd-… flag on its own line"
+                    f"the steps cannot edit {self.api_server_args}: put each --etcd-… flag on"
+                    " its own line"
                 )
         files = (certificates / name for name in ("ca.crt", "client.crt", "client.key"))
-        values = zip(_REPLACED, (ENDPOINT, *files), strict=True)
+        values = zip(ETCD_FLAGS, (ENDPOINT, *files), strict=True)
         flags = [f"--{name}={shell(value)}" for name, value in values]
-        args = shell(self._args)
+        args = shell(self.api_server_args)
         return [
-            keep_copy(self._args),
+            keep_copy(self.api_server_args),
             f"sed -i -E '/^\\s*{names}/d' \\\n  {args}",
             write_lines(["", *flags], f">> {args}"),
         ]
@@ -199,7 +171,7 @@ class MicroK8s(Distribution):
         prepare = [
             MigrationStep(Machines.EVERY, "stop Dqlite.", [f"snap stop --disable {_DQLITE}"])
         ]
-        folder = self._root / "root/dqlite-copies"
+        folder = self.root / "root/dqlite-copies"
         others = [host for host in holders if len(running.hosts or ()) > 1]
         others = [host for host in others if not is_own_host(host)]
         if others:

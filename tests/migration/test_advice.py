@@ -74,7 +74,7 @@ class Site:
 @pytest.fixture
 def site(tmp_path, monkeypatch, capsys):
     site = Site(tmp_path, capsys)
-    monkeypatch.setattr(distributions, "ROOT", tmp_path)
+    monkeypatch.setattr("kvshim.host.distributions.ROOT", tmp_path)
     monkeypatch.setattr(distributions, "service_data_dir", lambda: site.node.data)
     site.certs.mkdir(parents=True)
     try:

@@ -15,11 +15,11 @@ import yaml
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import no_progress
+from kvshim.host.units import read_unit
 from kvshim.migration import k3s, plan
 from kvshim.migration.detection import find_distribution
 from kvshim.migration.distribution import ENDPOINT, Distribution
 from kvshim.migration.sources import StoreEndpoint, StoreFiles
-from kvshim.migration.units import read_unit
 from tests.migration.made_up import ARGS, K0S, K3S, installed
 from tests.support.distributions import (
     K0S_CONFIG,

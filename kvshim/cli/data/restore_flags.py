@@ -26,7 +26,6 @@ from kvshim.config.flag_tables import names_with
 from kvshim.config.joiner_flags import retention_flags
 from kvshim.config.model import QUOTA_BYTES_DEFAULT
 from kvshim.config.own_host import is_own_host
-from kvshim.config.service_variables import service_data_dir
 from kvshim.config.url import ANYWHERE, Url, bind_problem, parse_url
 from kvshim.host import service_settings, service_state
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -93,7 +92,7 @@ def given_flags(arguments: Sequence[str], data_dir: Path, *, starts: bool) -> No
 
 def rehearsal_flags(arguments: Sequence[str], data_dir: Path) -> NodeFlags:
     """The flags for a rehearsal. The environment and the service belong to the real node."""
-    if service_settings.is_installed() and _is_service_data_dir(data_dir):
+    if service_settings.is_installed() and service_settings.uses_data_dir(data_dir):
         raise CommandUsageError(
             f"the service would start a rehearsal in {data_dir} in place of the real node: choose"
             " another --data-dir"
@@ -123,15 +122,7 @@ def _for_data_dir(data_dir: Path, flags: Sequence[str]) -> NodeFlags:
 
 def is_for_service(data_dir: Path) -> bool:
     """Would `kvshim install-service` start a node on this directory?"""
-    return service_state.has_systemd() and _is_service_data_dir(data_dir)
-
-
-def _is_service_data_dir(data_dir: Path) -> bool:
-    """Unlike `service_data_dir`, it knows that a config file without data-dir means the default."""
-    used = service_data_dir()
-    with suppress(KvshimError):
-        used = NodeFlags.of(service_settings.with_service_settings([])).config.data_dir
-    return used.resolve() == data_dir.resolve()
+    return service_state.has_systemd() and service_settings.uses_data_dir(data_dir)
 
 
 def as_sole_member(flags: NodeFlags) -> NodeFlags:

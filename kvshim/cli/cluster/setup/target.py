@@ -4,78 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 
 from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.text import shell
 from kvshim.cli import systemd
 from kvshim.cli.cluster.client_cert import kubeadm_settings
-from kvshim.cli.cluster.setup.plan import read_text
-from kvshim.cli.distributions import ROOT
 from kvshim.cli.service import as_root
 from kvshim.config import Config, SetupFor
-from kvshim.migration.api_server import ApiServerCertificate, uses_this_machine
-from kvshim.migration.detection import find_distribution, installed_distributions
-from kvshim.migration.distribution import Distribution
-from kvshim.migration.k0s import storage_settings
-from kvshim.migration.k3s import DROP_IN, K3s, datastore_settings
+from kvshim.host import distributions
+from kvshim.host.distribution import UsedStore
+from kvshim.host.k0s import storage_settings
+from kvshim.host.k3s import K3sSettings, datastore_settings
+from kvshim.migration.api_server import ApiServerCertificate
 from kvshim.pki.client_files import ClientFiles
 from raft.paths import exists
 
 
-@dataclass(frozen=True, slots=True)
-class _Layout:
-    """A distribution's usual paths, below the root."""
-
-    name: str
-    certificates: str
-    stores: tuple[str, ...]
-    """One of these exists if it has a store of its own."""
-    has_run: str
-    to_keep: str
-    """What a restore needs besides the backups."""
-
-
-_LAYOUTS: Final = {
-    SetupFor.K3S: _Layout(
-        "K3s",
-        "etc/rancher/k3s/kvshim",
-        ("var/lib/rancher/k3s/server/db/state.db", "var/lib/rancher/k3s/server/db/etcd/member"),
-        "var/lib/rancher/k3s/server/cred/admin.kubeconfig",
-        "K3s's token, /var/lib/rancher/k3s/server/token",
-    ),
-    SetupFor.K0S: _Layout(
-        "k0s",
-        "var/lib/k0s/pki/kvshim",
-        ("var/lib/k0s/db/state.db", "var/lib/k0s/etcd/member"),
-        "var/lib/k0s/pki/admin.conf",
-        "/var/lib/k0s/pki and /etc/k0s/k0s.yaml",
-    ),
-    SetupFor.KUBEADM: _Layout(
-        "kubeadm",
-        "etc/kubernetes/pki/kvshim",
-        ("etc/kubernetes/manifests/etcd.yaml",),
-        "etc/kubernetes/manifests/kube-apiserver.yaml",
-        "/etc/kubernetes/pki and kubeadm's configuration",
-    ),
-    SetupFor.MICROK8S: _Layout(
-        "MicroK8s",
-        "var/snap/microk8s/current/certs/kvshim",
-        ("",),  # it has data as soon as it is installed
-        "var/snap/microk8s/current/credentials/client.config",
-        "/var/snap/microk8s/current/certs",
-    ),
-}
-
-
 def detected() -> SetupFor:
     """The only distribution on this machine; NONE otherwise."""
-    found = [SetupFor(name) for name in installed_distributions(ROOT)]
-    if exists(ROOT / _LAYOUTS[SetupFor.KUBEADM].has_run):
-        found.append(SetupFor.KUBEADM)
+    found = distributions.installed(distributions.ROOT)
     return found[0] if len(found) == 1 else SetupFor.NONE
 
 
@@ -83,32 +32,16 @@ class SetupTarget:
     """One distribution, as it is on this machine. Raises `KvshimError` if that cannot be read."""
 
     def __init__(self, kind: SetupFor, *, node_has_data: bool) -> None:
-        self.kind, self._layout = kind, _LAYOUTS[kind]
-        self.name, self.to_keep = self._layout.name, self._layout.to_keep
-        self._found: Distribution | None = None
-        if kind.value in installed_distributions(ROOT):
-            self._found = find_distribution(ROOT, kind.value)
-        self._has_store = any(exists(ROOT / path) for path in self._layout.stores)
-        self.has_run = exists(
-            self._found.kubeconfig if self._found else ROOT / self._layout.has_run
-        )
-        self.files = ClientFiles.in_folder(ROOT / self._layout.certificates)
+        found = self._found = distributions.read(kind)
+        self.kind, self.name, self.to_keep = kind, found.name, found.to_keep
+        self.has_run = found.has_run
+        self.files = ClientFiles.in_folder(found.certificates)
         """The API server's certificate."""
-        self.uses_kvshim = self._uses_kvshim(node_has_data=node_has_data)
-        if self._found and self.uses_kvshim:
+        is_beside_node = kind is SetupFor.KUBEADM and node_has_data and found.etcd is not None
+        self.uses_kvshim = found.store is UsedStore.KVSHIM or is_beside_node
+        if self.uses_kvshim:
             with suppress(KvshimError):  # it has none yet, or one that is not kvshim's
-                self.files = ApiServerCertificate.of(self._found).files
-
-    def _uses_kvshim(self, *, node_has_data: bool) -> bool:
-        if self._found:
-            return uses_this_machine(self._found)
-        if self._has_store:
-            return False
-        if self.kind is SetupFor.K3S:
-            return exists(ROOT / DROP_IN)
-        if self.kind is SetupFor.KUBEADM and self.has_run:
-            return node_has_data or str(self.files.ca) in read_text(ROOT / self._layout.has_run)
-        return False
+                self.files = ApiServerCertificate.of(found).files
 
     @property
     def has_used_kvshim(self) -> bool:
@@ -116,9 +49,7 @@ class SetupTarget:
 
     def refuse_other_store(self) -> None:
         """Raise `KvshimError` if the distribution has its data elsewhere."""
-        found = self._found
-        names_store = found and (found.external or (isinstance(found, K3s) and found.datastore))
-        if self.uses_kvshim or not (self._has_store or self.has_run or names_store):
+        if self.uses_kvshim or self._found.store is UsedStore.NONE:
             return
         steps = [Step("print the steps that move its data to kvshim", "kvshim migrate plan")]
         if self.kind is SetupFor.K3S:
@@ -133,11 +64,10 @@ class SetupTarget:
 
     def settings_file(self, config: Config) -> tuple[Path, str] | None:
         """The file that points K3s to this node, if that is still missing."""
-        if self.kind is not SetupFor.K3S or self.uses_kvshim:
+        if not isinstance(self._found, K3sSettings) or self.uses_kvshim:
             return None
-        path = self._found.drop_in if isinstance(self._found, K3s) else ROOT / DROP_IN
         lines = datastore_settings(local_endpoint(config), self.files)
-        return path, "".join(f"{line}\n" for line in lines)
+        return self._found.drop_in, "".join(f"{line}\n" for line in lines)
 
     def write_settings(self, config: Config) -> None:
         """Raises `KvshimError`."""
@@ -147,7 +77,7 @@ class SetupTarget:
 
     def restart_lines(self) -> Iterator[str]:
         """For a distribution whose certificate was replaced."""
-        if self._found:
+        if self._found.is_installed and self.kind is not SetupFor.KUBEADM:
             yield f"Restart {self.name}, so that it uses the new certificate:"
             yield f"  {as_root(shell('systemctl', 'restart', self._found.unit))}"
         else:
@@ -156,7 +86,7 @@ class SetupTarget:
     def install_lines(self, config: Config, *, is_new_cluster: bool) -> Iterator[str]:
         """For a distribution that has not run on this machine."""
         endpoint, folder = local_endpoint(config), self.files.ca.parent
-        if self.kind is SetupFor.K3S and self._found:
+        if self.kind is SetupFor.K3S and self._found.is_installed:
             yield "Next, start K3s:"
             yield f"  {as_root('systemctl restart k3s')}"
         elif self.kind is SetupFor.K3S:

@@ -3,7 +3,7 @@
 import pytest
 
 from kvshim.config.service_variables import variables_in, with_variables
-from kvshim.migration.units import read_unit
+from kvshim.host.units import read_unit
 
 ARGUMENTS = {
     r"--data-dir=/my\x20disk a\sb \101\u00e4\xc3\xa4": ["--data-dir=/my disk", "a b", "Aää"],

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvshim.config.yaml_text import Scalar, Value, read_yaml
-from kvshim.migration.distribution import MigrationError
+from kvshim.host.distribution import DistributionError
 
 
 class SettingInFile(NamedTuple):
@@ -24,7 +24,7 @@ def read_text(path: Path) -> str:
     try:
         return path.read_text(errors="replace")
     except OSError as error:
-        raise MigrationError(f"cannot read {path}: {error.strerror or error}") from None
+        raise DistributionError(f"cannot read {path}: {error.strerror or error}") from None
 
 
 def files_in(folder: Path) -> list[Path]:
@@ -34,14 +34,14 @@ def files_in(folder: Path) -> list[Path]:
     except (FileNotFoundError, NotADirectoryError):
         return []
     except OSError as error:
-        raise MigrationError(f"cannot read {folder}: {error.strerror or error}") from None
+        raise DistributionError(f"cannot read {folder}: {error.strerror or error}") from None
 
 
 def split_words(text: str, origin: Path) -> list[str]:
     try:
         return shlex.split(text)
     except ValueError as error:
-        raise MigrationError(f"cannot parse {origin}: {error}") from None
+        raise DistributionError(f"cannot parse {origin}: {error}") from None
 
 
 def flags_in(words: Sequence[str]) -> Iterator[tuple[str, str]]:
@@ -63,7 +63,7 @@ def parse_yaml(text: str, origin: Path) -> Value:
         return read_yaml(text.encode(), lambda _key, _value: None)  # the last of equal keys wins
     except ValueError as error:
         line = re.search(r"line \d+", str(error))
-        raise MigrationError(
+        raise DistributionError(
             f"invalid YAML in {origin}: correct {line[0] if line else 'it'}"
         ) from None
 

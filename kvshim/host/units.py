@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.config.service_variables import variables_in
-from kvshim.migration.distribution import MigrationError, unsupported
-from kvshim.migration.settings import SettingInFile, files_in, read_text
+from kvshim.host.distribution import DistributionError, UnsupportedSettings
+from kvshim.host.foreign_settings import SettingInFile, files_in, read_text
 from raft.paths import is_file
 
 _UNIT_FOLDERS: Final = ("etc", "run", "usr/local/lib", "usr/lib", "lib")
@@ -53,10 +53,14 @@ class UnitCommand:
             if word == "-c" or re.match(r"\w+=", word):
                 break
         wrapper = Path(self.words[0]).name
-        raise unsupported(
+        raise UnsupportedSettings(
             f"{self.origin}, which starts `{program} {subcommands[0]}` through {wrapper} and so"
             " hides its settings: put that command directly into ExecStart"
         )
+
+
+NO_COMMAND: Final = UnitCommand([], "", Path(), {}, [])
+"""That of a service that is not installed."""
 
 
 def unit_files(root: Path, name: str) -> list[Path]:
@@ -79,7 +83,7 @@ def read_unit(files: Sequence[Path]) -> UnitCommand:
         for name, text in _assignments(path):
             lines[name] = [*lines.get(name, ()), SettingInFile(text, path)] if text else []
     if not lines.get("ExecStart"):
-        raise MigrationError(f"{files[0]} has no ExecStart: repair the service first")
+        raise DistributionError(f"{files[0]} has no ExecStart: repair the service first")
     environment = {}
     for text, path in lines.get("Environment", ()):
         for name, _, value in (word.partition("=") for word in _words(text, unit)):

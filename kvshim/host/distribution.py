@@ -1,0 +1,120 @@
+"""A Kubernetes distribution on this machine: where its files are, and which store it uses."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from pathlib import Path
+
+from kvshim.base.errors import KvshimError
+from kvshim.config import SetupFor
+from kvshim.config.own_host import is_own_host
+from kvshim.config.url import parse_url
+from raft.paths import exists
+
+
+class DistributionError(KvshimError):
+    """A distribution's settings cannot be read. The message says why."""
+
+
+class UnsupportedSettings(DistributionError):
+    """They have a form that kvshim does not understand."""
+
+    def __init__(self, what: str) -> None:
+        super().__init__(f"cannot read the settings of a distribution with {what}")
+        self.what = what
+
+
+class UsedStore(Enum):
+    """Where a distribution keeps its cluster, by the settings that its next start will read."""
+
+    NONE = auto()
+    """It has not run, and its settings name no store."""
+    KVSHIM = auto()
+    """An external etcd on this machine."""
+    OWN = auto()
+    """It has run without an external etcd: on SQLite, Dqlite, its own etcd or a database."""
+    ELSEWHERE = auto()
+    """Its settings name an etcd on other machines, or a database that it has not used yet."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExternalEtcd:
+    """An API server's settings for etcd. An empty name stands for no file."""
+
+    urls: str = field(repr=False)
+    """Separated by commas. They may hold a password."""
+    ca_file: str
+    cert_file: str
+    key_file: str
+
+    @property
+    def is_on_this_machine(self) -> bool:
+        return any(map(_is_own_url, self.urls.split(",")))
+
+
+class DistributionSettings:
+    """A distribution's effective settings. If it is not installed, those that it would have.
+
+    Each subclass reads them when it is created, and raises `DistributionError` if it cannot.
+    """
+
+    kind: SetupFor
+    name: str
+    page: str
+    unit: str
+    """The systemd service that runs the API server."""
+    to_keep: str
+    """What a restore needs besides the backups."""
+    prefix_setting: str
+
+    files: Sequence[Path]
+    """The files that the settings were read from."""
+    prefix: str
+    kubectl: Sequence[str]
+    kubeconfig: Path
+    """Its administrator's, which it writes at its first start."""
+    certificates: Path
+    """The folder in which kvshim puts the API server's client certificate."""
+    etcd: ExternalEtcd | None
+    own_store: str = "is still configured to use its own store"
+    """Why it uses no external etcd, after its name."""
+    has_store_files: bool
+    names_database: bool = False
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+
+    @classmethod
+    def is_installed_in(cls, root: Path) -> bool:
+        raise NotImplementedError
+
+    @property
+    def is_installed(self) -> bool:
+        return self.is_installed_in(self.root)
+
+    @property
+    def has_run(self) -> bool:
+        return exists(self.kubeconfig)
+
+    @property
+    def store(self) -> UsedStore:
+        if self.etcd is not None:
+            return UsedStore.KVSHIM if self.etcd.is_on_this_machine else UsedStore.ELSEWHERE
+        if self.has_store_files or self.has_run:
+            return UsedStore.OWN
+        return UsedStore.ELSEWHERE if self.names_database else UsedStore.NONE
+
+
+def key_prefix(setting: str) -> str:
+    """The beginning of all keys, as the API server derives it from --etcd-prefix."""
+    return f"/{(setting or 'registry').strip('/')}".rstrip("/")
+
+
+def _is_own_url(text: str) -> bool:
+    try:
+        url = parse_url(text.strip())
+    except ValueError:
+        return False
+    return url.is_unix or is_own_host(url.host)
