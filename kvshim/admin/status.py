@@ -247,6 +247,8 @@ class PeerReport:
     """Whether a read and a write have just succeeded; None if it has not tried them."""
     backup_configured: bool = False
     """It runs with --backup-to. Versions before 0.6.0 do not say."""
+    settings_counter: int = 0
+    """The changes of `kvshim setup` that it has; 0 if that is unknown."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -237,6 +237,8 @@ class StatusCode(StrEnum):
     NOT_STARTED = "not-started", CodeRule(_WARNING)
     STARTING = "starting", CodeRule(_INFO, hides_on_member=_ABSENT)
     CRASH_LOOP = "crash-loop", CodeRule(_WARNING, traits=(Trait.IMPAIRS,), covers=_UNREACHABLE)
+    NOT_ENABLED = "not-enabled", CodeRule(_WARNING)
+    OWN_STORE = "own-store", CodeRule(_WARNING)
     UNCLEAN_STARTS = "unclean-starts", CodeRule(_WARNING)
     NODE_WAITS = (
         "node-waits",
@@ -265,6 +267,7 @@ class StatusCode(StrEnum):
     BACKUP_NOT_DELETED = "backup-not-deleted", CodeRule(_WARNING)
     BACKUP_NOT_MOUNTED = "backup-not-mounted", CodeRule(_WARNING)
     BACKUP_SHARED = "backup-shared", CodeRule(_WARNING, traits=(Trait.ABOUT_CLUSTER,))
+    SETTINGS_BEHIND = "settings-behind", CodeRule(_INFO)
     REHEARSAL = "rehearsal", CodeRule(_INFO)
     NOTIFY_FAILED = "notify-failed", CodeRule(_WARNING)
     HEARTBEAT_FAILED = "heartbeat-failed", CodeRule(_WARNING)

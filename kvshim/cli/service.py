@@ -189,7 +189,11 @@ def _check_data_dir(data_dir: Path) -> None:
             f"the service's user would become the owner of {data_dir}, which other programs use:"
             f" pass a directory of its own, such as --data-dir={shell(data_dir / 'kvshim')}"
         )
-    mask = os.umask(PUBLIC_UMASK)  # the service's user must be able to enter the parent folders
+
+
+def make_parent(data_dir: Path) -> None:
+    """Create the folders above a data directory, so that the service's user can enter them."""
+    mask = os.umask(PUBLIC_UMASK)
     data_dir.parent.mkdir(parents=True, exist_ok=True)
     os.umask(mask)
 
@@ -217,6 +221,7 @@ def open_between_starts(data_dir: Path) -> DataDir:
 
     Stopping the service would harm a healthy member, if this is the wrong machine.
     """
+    make_parent(data_dir)
     deadline = None
     while True:
         try:
@@ -251,6 +256,7 @@ def install(
         systemd.write_unit()
         systemd.write(systemd.DROP_IN, "".join(drop_in))
         _save_settings(texts, credentials)
+        make_parent(data_dir)
         systemd.chown_data(data_dir, user, parse_strings(texts.get("log-outputs", "")))
         systemd.start()
         outcome = _wait_for_start(data_dir)

@@ -67,6 +67,10 @@ class DistributionSettings:
     """The systemd service that runs the API server."""
     to_keep: str
     """What a restore needs besides the backups."""
+    identity: str
+    """What a server needs to be part of its cluster, such as a token."""
+    reset: str
+    """The command that removes its cluster from this machine."""
     prefix_setting: str
 
     files: Sequence[Path]

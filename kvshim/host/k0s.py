@@ -36,6 +36,8 @@ class K0sSettings(DistributionSettings):
     page = "docs/k0s.md"
     unit = "k0scontroller"
     to_keep = "/var/lib/k0s/pki and /etc/k0s/k0s.yaml"
+    identity = "CA"
+    reset = "k0s stop && k0s reset"
     prefix_setting = "etcdPrefix"
 
     def __init__(self, root: Path) -> None:

@@ -44,6 +44,8 @@ class K3sSettings(DistributionSettings):
     page = "docs/k3s.md"
     unit = "k3s"
     to_keep = "K3s's token, /var/lib/rancher/k3s/server/token"
+    identity = "token"
+    reset = "k3s-uninstall.sh"
     prefix_setting = "etcd-prefix in kube-apiserver-arg"
 
     def __init__(self, root: Path) -> None:
@@ -68,6 +70,19 @@ class K3sSettings(DistributionSettings):
     @classmethod
     def is_installed_in(cls, root: Path) -> bool:
         return bool(unit_files(root, cls.unit))
+
+    @property
+    def embedded_etcd_settings(self) -> list[str]:
+        """Those that are set, and have no effect with an external store."""
+        names = (
+            x for x in self.settings if x in ("cluster-init", "server") or x.startswith("etcd-")
+        )
+        return [name for name in names if self.text(name) not in ("", "false")]
+
+    @property
+    def has_agent(self) -> bool:
+        """Is K3s's agent installed, which cannot run beside a server?"""
+        return bool(unit_files(self.root, "k3s-agent"))
 
     def read(self, units: Sequence[Path], ignored: str = "") -> None:
         command = self.command = read_unit(units) if units else NO_COMMAND

@@ -22,6 +22,8 @@ class KubeadmSettings(DistributionSettings):
     page = "docs/kubernetes.md"
     unit = "kubelet"
     to_keep = "/etc/kubernetes/pki and kubeadm's configuration"
+    identity = "CA"
+    reset = "kubeadm reset"
     prefix_setting = "--etcd-prefix"
 
     def __init__(self, root: Path) -> None:

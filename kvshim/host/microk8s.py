@@ -31,6 +31,8 @@ class MicroK8sSettings(DistributionSettings):
     page = "docs/microk8s.md"
     unit = "snap.microk8s.daemon-kubelite"
     to_keep = "/var/snap/microk8s/current/certs"
+    identity = "CA"
+    reset = "snap remove microk8s"
     prefix_setting = "--etcd-prefix"
     has_store_files = True  # it has data as soon as it is installed
 

@@ -58,6 +58,11 @@ def settings_in(flags: Sequence[str]) -> dict[str, str]:
     return {n: absolute(n, text) for n, text in parse_arguments(flags).settings.texts.items()}
 
 
+def saved_settings() -> dict[str, str]:
+    """The service's settings by flag, with its data directory even if they name none."""
+    return settings_in(with_service_settings([]))
+
+
 def config_of(flags: Sequence[str]) -> Config:
     """Raises `KvshimError` if a node that has data could not start with these flags."""
     loaded = load(*with_url_as_variable(flags), joins=True)

@@ -31,6 +31,10 @@ def is_enabled() -> bool:
     return is_active() or unit_property("UnitFileState") == "enabled"
 
 
+def is_running_and_enabled() -> bool:
+    return is_active() and unit_property("UnitFileState") != "disabled"
+
+
 def is_active() -> bool:
     return unit_property("ActiveState") == "active"
 

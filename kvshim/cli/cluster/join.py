@@ -110,7 +110,7 @@ def run(arguments: Sequence[str]) -> int:
     if sets_up:
         from kvshim.cli.cluster.setup.joining import check_before_joining, complete_join
 
-        check_before_joining(config, token)
+        check_before_joining(config, token, replaces=bool(options.replaces))
     try:
         joined = _join(config, options, token, newcomer, sets_up=sets_up)
     except TokenUnusable as error:
@@ -119,6 +119,7 @@ def run(arguments: Sequence[str]) -> int:
             raise
         say(f"Warning: the token did not renew this node's certificate: {error}", file=sys.stderr)
         joined = None
+    is_new = joined is not None
     if joined is None:
         if (joined := Joined.load(config.data_dir)) is None:
             refuse_first_node(config.data_dir)
@@ -127,7 +128,7 @@ def run(arguments: Sequence[str]) -> int:
         say(f"Joined as member {joined.member_id:x}.", file=sys.stderr)
     flags = _start_flags(options.flags, config, joined) if joined else list(options.flags)
     if sets_up:
-        return complete_join(flags, options.address, joined)
+        return complete_join(flags, options.address, joined, is_new=is_new)
     if options.installs:
         service.install(flags, config.data_dir)
         service.warn_of_failing_backups(flags)

@@ -33,6 +33,7 @@ from kvshim.cli.signal_exit import exit_on_signals
 from kvshim.cli.status_text import BACKUP_ADVICE, SERVICE_BACKUP_ADVICE, STYLES, check_line, lines
 from kvshim.cluster.operator.admin_socket import AdminError, NotRunning
 from kvshim.config.service_variables import is_service_data_dir
+from kvshim.host.causes import with_host_causes
 
 CANNOT_WRITE: Final = 3
 NEEDS_ATTENTION: Final = 5
@@ -152,7 +153,9 @@ def _open_source(
     if not endpoints:
         data_dir = data_dir_to_read(data_dir)
         refreshes = count()
-        yield lambda: ask_node(data_dir, reuses_check=next(refreshes) > 0)
+        yield lambda: with_host_causes(
+            ask_node(data_dir, reuses_check=next(refreshes) > 0), data_dir
+        )
         return
     from kvshim.inspection.endpoint_status import Credentials, Endpoints, ask_cluster
 

@@ -333,15 +333,9 @@ async def _confirm_joined(pki: Pki, url: Url, token: JoinToken, calls: AddressCa
     If no member answers, this check passes: `join` may be the node's usual command.
     """
     data_dir = pki.folder.parent
-    try:
-        tls = joining_context(pki.ca_certificate())
-        writer = await _open_tls(url, tls, PROBE_TIMEOUT_SECONDS)
-    except (OSError, TimeoutError):
+    tls = joining_context(pki.ca_certificate())
+    if (certificate := await _certificate_at(url, tls)) is None:
         return
-    try:
-        certificate = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
-    finally:
-        writer.transport.abort()
     (known, own_id), server = pki.owner(), inspect(certificate)
     if server.cluster_id != known:
         raise JoinFailed(
@@ -353,6 +347,26 @@ async def _confirm_joined(pki: Pki, url: Url, token: JoinToken, calls: AddressCa
         raise _refusal_of_clone(data_dir, url.address)
     if await _is_unlisted(calls, tls, str(url), token, own_id):
         raise _refusal_of_unlisted(data_dir, own_id)
+
+
+async def is_running_at(pki: Pki, url: Url) -> bool:
+    """Does a process at `url` have a certificate of this member?"""
+    if (certificate := await _certificate_at(url, joining_context(pki.ca_certificate()))) is None:
+        return False
+    server = inspect(certificate)
+    return (server.cluster_id, server.member_id) == pki.owner()
+
+
+async def _certificate_at(url: Url, tls: ssl.SSLContext) -> bytes | None:
+    try:
+        writer = await _open_tls(url, tls, PROBE_TIMEOUT_SECONDS)
+    except (OSError, TimeoutError):
+        return None
+    try:
+        certificate: bytes = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
+    finally:
+        writer.transport.abort()
+    return certificate
 
 
 async def _is_unlisted(
@@ -406,8 +420,7 @@ def refuse_first_node(data_dir: Path) -> None:
     `join` is never the first node's usual command. So this is its clone, even if the original does
     not answer, as when a firewall still blocks the peer port.
     """
-    note = read_member(data_dir)
-    if note is None or note.began is not Began.JOINED:
+    if is_first_node(data_dir):
         steps = [
             Step("start the node without `kvshim join`", condition="if this is the first node"),
             *under("if this machine is a clone of it", _join_without_data(data_dir)),
@@ -415,6 +428,12 @@ def refuse_first_node(data_dir: Path) -> None:
         raise JoinFailed(
             f"{data_dir} has the data of the cluster's first node, so this machine has not joined"
         ).with_advice(steps)
+
+
+def is_first_node(data_dir: Path) -> bool:
+    """For a member that has no `joined.json`: did it come otherwise than by joining?"""
+    note = read_member(data_dir)
+    return note is None or note.began is not Began.JOINED
 
 
 def _join_without_data(data_dir: Path) -> list[Step]:

@@ -23,6 +23,7 @@ from kvshim.config.managed_files import (
     credentials_for,
 )
 from kvshim.config.service_variables import variables_text
+from kvshim.config.settings_version import SettingsVersion
 from kvshim.logs import LogEvent
 from kvshim.pki import operations
 from kvshim.pki.decoding import decode
@@ -90,4 +91,5 @@ def _managed_by_setup(config: Config) -> SetupReply:
         if settings[name] == str(path):
             with os_errors_as(KvshimError, f"it cannot read its {path}"):
                 files[name] = variables_text(path.read_bytes())
-    return SetupReply(settings, files, credentials_for(settings["backup-to"], os.environ))
+    credentials = credentials_for(settings["backup-to"], os.environ)
+    return SetupReply(settings, files, credentials, changes=SettingsVersion.read().changes)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 
@@ -26,3 +26,5 @@ class SetupReply:
     """The node's variables for its object store."""
     certificate: str = ""
     """DER, in hexadecimal."""
+    changes: Sequence[str] = field(default=(), repr=False)
+    """Those of its `SettingsVersion`; none from 0.7.0."""

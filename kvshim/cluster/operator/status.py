@@ -59,6 +59,7 @@ from kvshim.cluster.operator.member_causes import (
     refuses_leader,
 )
 from kvshim.cluster.operator.pair_watch import REUSE_SECONDS, PairWatch
+from kvshim.cluster.operator.settings_counters import SettingsCounter, members_behind
 from kvshim.cluster.operator.space_watch import SpaceWatch
 from kvshim.cluster.operator.status_values import (
     alarm_values,
@@ -168,6 +169,7 @@ class ClusterStatus:
         self._pair = pair
         self._space = space
         self._on_front_ends = bool(context.config.datastore_endpoint)
+        self._settings = SettingsCounter(context.config)
         self._has_own_ca = Pki.of(context.data_dir).exists()
         self._machine = own_machine(context.data_dir, NodeSetup.of(context.config))
         self._now = asyncio.get_running_loop().time
@@ -196,6 +198,10 @@ class ClusterStatus:
         if proof is not None or probe.leaders is not None:
             view = _with_leaders_view(here, leaders if proof is None else proof.view)
         reported = [*measured, *self._merged(probe, own, answers), *links]
+        counters = {member: answer.settings_counter for member, answer in answers.items()}
+        reported += members_behind(
+            counters | {here.member_id: self._settings.get()}, survey.names()
+        )
         if probe.is_unlisted:
             reported.append(refuses_leader(self._here(), here.member_id, _UNLISTED))
         explained = impairments(reported)
@@ -246,7 +252,12 @@ class ClusterStatus:
         view = self._view()
         view = replace(view, space=view.space.for_peers() if view.space else None)
         backs_up = self._context.config.backup is not None
-        status = PeerReport(view, self._reported(), backup_configured=backs_up)
+        status = PeerReport(
+            view,
+            self._reported(),
+            backup_configured=backs_up,
+            settings_counter=self._settings.get(),
+        )
         if request != TRY:
             return status
         reads, writes = await asyncio.gather(

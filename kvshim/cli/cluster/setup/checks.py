@@ -9,7 +9,8 @@ from typing import Final
 
 from kvshim.admin.calls import BACKUP_NOW, NOTIFY_TEST, BackupNowRequest, Empty
 from kvshim.admin.status import NodeStatus
-from kvshim.admin.status_codes import StatusCode
+from kvshim.admin.status_codes import LINK_CODES, StatusCode, as_printed
+from kvshim.base.advice import STEP_PREFIX
 from kvshim.base.errors import KvshimError
 from kvshim.cli.admin_options import node_at
 from kvshim.cli.cluster.status import CANNOT_WRITE, NEEDS_ATTENTION, ask_node
@@ -19,6 +20,7 @@ from kvshim.cli.status_text import check_line
 from kvshim.cluster.membership.role_steps import MemberRole
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config import Config
+from kvshim.host.causes import with_host_causes
 from kvshim.migration.sources import StoreEndpoint
 from kvshim.notifications.delivery import SEND_SECONDS_MAX
 
@@ -31,6 +33,7 @@ SETTLE_SECONDS_MAX: Final = 20.0
 POLL_SECONDS: Final = 0.5
 
 _UNTIL_ALL_HAVE_FETCHED: Final = (StatusCode.BACKUP_KEYS_DIFFER, StatusCode.BACKUP_PARTIAL)
+_BLOCKED_CONNECTIONS: Final = (StatusCode.ONE_WAY, StatusCode.PEER_TLS, *LINK_CODES)
 
 
 def wait_for_data(config: Config) -> NodeStatus:
@@ -39,10 +42,19 @@ def wait_for_data(config: Config) -> NodeStatus:
     def has_data(status: NodeStatus) -> bool:
         return status.health.can_write and (status.view.applied_index > 0 or _is_spare(status))
 
+    said: set[str] = set()
+
+    def has_data_or_says_why(status: NodeStatus) -> bool:
+        for cause in as_printed(status.health.causes):
+            if cause.code in _BLOCKED_CONNECTIONS and cause.code not in said:
+                said.add(cause.code)
+                say(f"Warning: {cause.text}", *(STEP_PREFIX + line for line in cause.advice_lines))
+        return has_data(status)
+
     status = _wait(config, has_data, SETTLE_SECONDS_MAX)
     if status.health.can_read and not status.view.applied_index:
         say("Waiting for this node to receive the cluster's data.")
-        return _wait(config, has_data, DATA_SECONDS_MAX)
+        return _wait(config, has_data_or_says_why, DATA_SECONDS_MAX)
     return status
 
 
@@ -78,7 +90,7 @@ def failures(config: Config, status: NodeStatus, client: StoreEndpoint | None) -
 def verdict(config: Config, *, has_failed: bool, awaits_others: bool) -> int:
     """Print the line of `kvshim status --check`, and return the exit code."""
     patience = 0.0 if has_failed or awaits_others else SETTLE_SECONDS_MAX
-    status = _wait(config, _has_settled, patience)
+    status = with_host_causes(_wait(config, _has_settled, patience), config.data_dir)
     if any(cause.code in _UNTIL_ALL_HAVE_FETCHED for cause in status.health.causes):
         say("Note: this warning ends once every member has fetched the change.")
     if has_failed and status.health.healthy:

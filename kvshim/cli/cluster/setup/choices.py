@@ -48,7 +48,7 @@ LOCAL_RETENTION: Final = {"backup-keep": "24h", "backup-keep-daily": "168h"}
 _KEY_ID: Final = "AWS_ACCESS_KEY_ID"
 
 _URL_QUESTIONS: Final = {
-    "notify-file": "Where should messages go? Give an Apprise URL, such as ntfys://ntfy.sh/TOPIC",
+    "notify-file": "Where should messages go? For the ntfy app, give ntfys://ntfy.sh/TOPIC",
     "heartbeat-url-file": "Heartbeat URL, to be called every minute, as from healthchecks.io",
 }
 

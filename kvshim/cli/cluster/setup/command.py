@@ -6,36 +6,33 @@ import os
 import platform
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final
 
 import click
 
-from kvshim.base.advice import Step, under
-from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError, FilePath, run_command
-from kvshim.cli.backup_source import folder_of
-from kvshim.cli.cluster.setup.choices import Choices, holds_backups, require_share
-from kvshim.cli.cluster.setup.completion import complete, described, was_founded
-from kvshim.cli.cluster.setup.fetching import adopt, fetch
+from kvshim.cli.cluster.setup import ordering, refusals
+from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
+from kvshim.cli.cluster.setup.choices import Choices, holds_backups
+from kvshim.cli.cluster.setup.completion import complete, described
 from kvshim.cli.cluster.setup.plan import SetupPlan
-from kvshim.cli.cluster.setup.target import SetupTarget, detected
+from kvshim.cli.cluster.setup.target import detected
 from kvshim.cli.output import outliving_reader, say
-from kvshim.cluster.membership.setup_messages import SetupRequest
 from kvshim.config import ClusterState, SetupFor
 from kvshim.config.environment import as_flags
 from kvshim.config.flag import Passing
 from kvshim.config.flag_tables import names_with
-from kvshim.config.managed_files import FETCHED_FLAGS
+from kvshim.config.managed_files import FETCHED_FLAGS, RETENTION_FLAGS
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
-from kvshim.host import service_settings, service_state
+from kvshim.host import service_settings
+from kvshim.host.state import STATE_FLAG, Host
 from kvshim.pki.files import Pki
 
 CLIENT_SETTINGS: Final = {"client-tls": "true", "listen-client-urls": "https://0.0.0.0:2379"}
 """Without an advertised address, each start detects the machine's."""
 
-_STATE: Final = "initial-cluster-state"
 _DISTRIBUTIONS: Final = [each.value for each in SetupFor if each is not SetupFor.NONE]
 
 
@@ -77,6 +74,9 @@ def run(arguments: Sequence[str]) -> int:
     help="Fetch the settings for backups and notifications from this member.",
 )
 @click.option(
+    "--overwrite", is_flag=True, help="With --from: take them even if this member's may be newer."
+)
+@click.option(
     "--new-cluster",
     is_flag=True,
     help="Start an empty cluster, although this machine or the destination has had another.",
@@ -87,6 +87,7 @@ def _setup(
     *,
     flags: Sequence[str],
     member: str | None,
+    overwrite: bool,
     new_cluster: bool,
     dry_run: bool,
     no_backups: bool,
@@ -111,55 +112,75 @@ def _setup(
         raise CommandUsageError("--from takes that member's settings, so pass no others with it")
     if no_backups and given.get("backup-to"):
         raise CommandUsageError("--no-backups and --backup-to cannot be used together")
+    if overwrite and not member:
+        raise CommandUsageError("--overwrite needs --from")
     plan = _plan(given)
-    data_dir = plan.config.data_dir
-    founds = not service_settings.holds_data(data_dir)
-    target = SetupTarget(plan.config.setup_for, node_has_data=not founds)
-    target.refuse_other_store()
-    if member and not Pki.of(data_dir).exists():
-        raise CommandUsageError(
-            "this machine is not a member: run `kvshim add-node` on a voter, and run the printed"
-            " command here"
-        )
-    if new_cluster and not founds:
-        raise CommandUsageError(f"{data_dir} already holds a cluster: omit --new-cluster")
-    if founds and not new_cluster:
-        _refuse_if_used(plan, target)
-    # An interrupted first run has left data, but no service.
-    has_served = not founds and (
-        _STATE in plan.saved or service_state.is_enabled() or target.has_run
-    )
-    is_new_cluster = founds or (not has_served and was_founded(data_dir))
-    _choose_clients(plan, target, has_served=has_served)
+    host = Host.read(plan.config, plan.saved)
+    action = _action(plan, host, new_cluster=new_cluster, fetches=bool(member))
+    if action is SetupAction.CHANGE and not member:
+        is_changing = bool(chooses or given.keys() & FETCHED_FLAGS)
+        if missed := ordering.missed_changes(plan.saved, is_changing=is_changing):
+            _say_fetched(*missed, dry_run=dry_run)
+            if dry_run and missed[1].shared_changes:
+                return 0
+            if not dry_run:
+                missed[1].carry_out()
+                plan = _plan(given)
+    _choose_clients(plan, host, has_served=action is SetupAction.CHANGE)
     if member:
-        adopt(plan, fetch(data_dir, [member], SetupRequest()))
-        if (url := plan.changed.get("backup-to")) and (folder := folder_of(url)):
-            require_share(folder)
+        ordering.fetch_into(plan, member, overwrites=overwrite)
+        _say_fetched(member, plan, dry_run=dry_run)
     else:
         choices = Choices(
             plan, given, no_backups, no_encryption, new_key, credentials_file, dry_run
         )
-        choices.choose_destination(is_new_cluster=is_new_cluster)
+        choices.choose_destination(is_new_cluster=host.begins_cluster)
         url = plan.settings.get("backup-to")
-        if founds and not new_cluster and url and holds_backups(url):
-            _refuse_to_found(plan, f"{url} holds backups of a cluster")
+        if action is SetupAction.FOUND and not new_cluster and url and holds_backups(url):
+            raise refusals.no_new_cluster(host, plan.settings, plan.saved)
         choices.choose_key()
         choices.choose_recipients()
-    if is_new_cluster:
+        ordering.count_change(plan, given.keys() & RETENTION_FLAGS)
+    if host.begins_cluster:
         plan.settings.setdefault("name", platform.node() or plan.config.name)
-    state = ClusterState.NEW if founds else plan.config.initial_cluster_state.without_founding
-    plan.settings[_STATE] = state.value
+    state = plan.config.initial_cluster_state.without_founding
+    plan.settings[STATE_FLAG] = (state if host.has_data else ClusterState.NEW).value
     if dry_run:
-        files = [f"  {line}" for line in described(plan, target)]
+        files = [f"  {line}" for line in described(plan, host)]
         say("Without --dry-run, this would write:" if files else "Nothing would change.", *files)
         return 0
-    return complete(plan, target, has_fetched=bool(member))
+    return complete(plan, host, has_fetched=bool(member))
+
+
+def _action(plan: SetupPlan, host: Host, *, new_cluster: bool, fetches: bool) -> SetupAction:
+    """What to do on this machine. Raises `KvshimError` for a refusal."""
+    action = ACTIONS[host.state].setup
+    if new_cluster and host.has_data:
+        raise refusals.holds_cluster(host)
+    if action is SetupAction.REFUSE_OTHER_STORE:
+        raise refusals.other_store(host)
+    if action is SetupAction.REFUSE_BYPASSED:
+        raise refusals.bypassed(host)
+    if fetches and not Pki.of(host.data_dir).exists():
+        raise CommandUsageError(
+            "this machine is not a member: run `kvshim add-node` on a voter, and run the printed"
+            " command here"
+        )
+    if action is SetupAction.FOUND_IF_TOLD and not new_cluster:
+        raise refusals.no_new_cluster(host, plan.settings, plan.saved)
+    return action
+
+
+def _say_fetched(address: str, plan: SetupPlan, *, dry_run: bool) -> None:
+    if changes := plan.shared_changes:
+        verb = "Without --dry-run, this would first fetch" if dry_run else "Fetching"
+        say(f"{verb} these changes from {address}:", *(f"  {change}" for change in changes))
 
 
 def _plan(given: Mapping[str, str]) -> SetupPlan:
     """The service's settings with the given ones. Raises `KvshimError` if there can be none."""
     service.require_root_and_systemd()
-    saved = service_settings.settings_in(service_settings.with_service_settings([]))
+    saved = service_settings.saved_settings()
     if file := given.get("config-file") or saved.get("config-file"):
         raise CommandUsageError(
             f"the service reads all its settings from {file}: change them there"
@@ -179,43 +200,13 @@ def _plan(given: Mapping[str, str]) -> SetupPlan:
     return plan
 
 
-def _choose_clients(plan: SetupPlan, target: SetupTarget, *, has_served: bool) -> None:
+def _choose_clients(plan: SetupPlan, host: Host, *, has_served: bool) -> None:
     """A service that has served its data keeps the addresses that its clients use."""
     if not has_served and not plan.settings.keys() & names_with(Passing.WITH_TLS):
         plan.settings |= CLIENT_SETTINGS
-    if not plan.config.client_tls.uses_cluster_ca and not target.uses_kvshim:
+    if not plan.config.client_tls.uses_cluster_ca and not host.uses_kvshim:
         flags = shell(*(f"--{name}={text}" for name, text in CLIENT_SETTINGS.items()))
         raise CommandUsageError(
-            f"{target.name} needs a certificate from this node, whose clients use none: if no other"
-            f" client depends on that, add {flags}"
+            f"{host.kubernetes.name} needs a certificate from this node, whose clients use none: if"
+            f" no other client depends on that, add {flags}"
         )
-
-
-def _refuse_if_used(plan: SetupPlan, target: SetupTarget) -> None:
-    state = ClusterState(plan.saved.get(_STATE) or ClusterState.NEW.value)
-    if target.has_used_kvshim:
-        _refuse_to_found(plan, f"{target.name} has used kvshim on this machine")
-    if state is state.without_founding:
-        _refuse_to_found(plan, "the kvshim service has had data on this machine")
-
-
-def _refuse_to_found(plan: SetupPlan, reason: str) -> NoReturn:
-    data_dir = plan.config.data_dir
-    source = plan.settings.get("backup-to") or "BACKUPS"
-    restore = shell("kvshim", "restore", "--from", source, "--data-dir", data_dir)
-    if key_file := plan.settings.get("backup-key-file"):
-        restore += f" {shell('--key-file', key_file)}"
-    join = [
-        Step("run `kvshim add-node` on a voter, with --replace NAME if this was a member"),
-        Step("run the printed `kvshim join` here"),
-    ]
-    steps = [
-        *under("if other members still run", join),
-        Step("restore it", restore, condition="if the whole cluster is lost"),
-        Step("repeat this command with --new-cluster", condition="if you want an empty cluster"),
-    ]
-    if _STATE in plan.saved:
-        steps.insert(0, Step("mount it", condition="if the data's disk is not mounted"))
-    raise KvshimError(
-        f"{reason}, but {data_dir} has no data, so no new cluster was started"
-    ).with_advice(steps)

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
+from contextlib import suppress
+from typing import Final
 
+from kvshim.admin.calls import BACKUP_SETTINGS, Empty
 from kvshim.admin.status import NodeStatus
+from kvshim.base.text import duration_flag
+from kvshim.cli.admin_options import node_at
 from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cluster.setup import certificate, checks
 from kvshim.cli.cluster.setup.plan import SetupPlan
@@ -14,30 +18,36 @@ from kvshim.cli.output import say
 from kvshim.cli.service import as_root
 from kvshim.cluster.membership.own_address import PEER_PORT
 from kvshim.cluster.membership.role_steps import MemberRole
+from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config import Config
-from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES
+from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES, RETENTION_FLAGS
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.config.url import parse_url
+from kvshim.config.values import parse_duration
+from kvshim.host.state import Host, HostState
 from kvshim.migration.sources import StoreEndpoint
 from kvshim.pki.files import Pki
-from kvshim.store.backend.member_file import Began, read_member
 from raft.paths import exists
 
+_EMPTY_REVISION: Final = 1
+"""That of a store that has never had a key."""
 
-def described(plan: SetupPlan, target: SetupTarget) -> Iterator[str]:
+
+def described(plan: SetupPlan, host: Host) -> Iterator[str]:
     """The files that `complete` would write."""
-    config = plan.config
+    config, target = plan.config, SetupTarget(host)
     yield from plan.described()
     if _needs_certificate(config, target):
         yield from map(str, target.files)
     if file := target.settings_file(config):
         yield f"{file[0]}, with:"
         yield from (f"  {line}" for line in file[1].splitlines())
+    yield from target.notes()
 
 
-def complete(plan: SetupPlan, target: SetupTarget, *, has_fetched: bool) -> int:
+def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
     """Carry out the plan, and return the exit code. Raises `KvshimError`."""
-    config = plan.config
+    config, target, was_node = plan.config, SetupTarget(host), host.state is HostState.NODE
     needs_certificate = _needs_certificate(config, target)
     plan.carry_out()
     status = checks.wait_for_data(config)
@@ -50,13 +60,21 @@ def complete(plan: SetupPlan, target: SetupTarget, *, has_fetched: bool) -> int:
     client = None
     if config.client_tls.uses_cluster_ca and exists(target.files.certificate):
         client = StoreEndpoint.of(local_endpoint(config), *target.files)
+    if was_node and (retention := list(_retention_lines(plan))):
+        say(*retention)
     problems = [f"Problem: {each}" for each in checks.failures(config, status, client)]
 
     for_others = [] if has_fetched else list(_fetch_lines(plan, status))
     next_steps: list[str] = []
     if not target.has_run and not problems:
-        is_new_cluster = len(status.view.members) == 1 and was_founded(config.data_dir)
-        next_steps += target.install_lines(config, is_new_cluster=is_new_cluster)
+        is_alone = len(status.view.members) == 1
+        is_empty = is_alone and status.view.revision == _EMPTY_REVISION
+        next_steps += [*target.notes(), *target.install_lines(config, is_empty=is_empty)]
+        if is_alone and not is_empty and was_node:
+            next_steps.append(
+                f"For an empty cluster instead, `{as_root('kvshim setup --new-cluster')}` prints"
+                " the steps."
+            )
     elif target.has_run and needs_certificate:
         next_steps += target.restart_lines()
     to_keep = [] if has_fetched else list(_keep_lines(plan, target))
@@ -64,12 +82,6 @@ def complete(plan: SetupPlan, target: SetupTarget, *, has_fetched: bool) -> int:
         say("", *lines)
     say("")
     return checks.verdict(config, has_failed=bool(problems), awaits_others=bool(for_others))
-
-
-def was_founded(data_dir: Path) -> bool:
-    """Did this node begin its cluster empty, and not by a restore, an import or a join?"""
-    note = read_member(data_dir)
-    return note is not None and note.began is Began.FOUNDED
 
 
 def _needs_certificate(config: Config, target: SetupTarget) -> bool:
@@ -96,6 +108,22 @@ def _port_lines(config: Config, status: NodeStatus) -> Iterator[str]:
             f"Other machines can reach port {ports[0]}, for clients, and port {peer_port}, for"
             " members. Both require certificates."
         )
+
+
+def _retention_lines(plan: SetupPlan) -> Iterator[str]:
+    """The longest retention of all members is in force."""
+    config = plan.config
+    if config.backup is None or not plan.changed.keys() & RETENTION_FLAGS:
+        return
+    with suppress(AdminError):
+        node = node_at(config.data_dir).call(BACKUP_SETTINGS, Empty())
+        in_force = dict(zip(RETENTION_FLAGS, (node.keep_ms, node.keep_daily_ms), strict=True))
+        texts = {flag: duration_flag((ms or 0) / 1000) for flag, ms in in_force.items()}
+        flags = " ".join(f"--{flag}={text}" for flag, text in texts.items())
+        yield f"The retention in force is {flags}."
+        own = ((plan.settings.get(flag), text) for flag, text in texts.items())
+        if any(wanted and parse_duration(wanted) < parse_duration(text) for wanted, text in own):
+            yield "A shorter one takes effect once every member has fetched it."
 
 
 def _keep_lines(plan: SetupPlan, target: SetupTarget) -> Iterator[str]:

@@ -2,37 +2,45 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
-from pathlib import Path
 
 from kvshim.backup.destination.destinations import DestinationError
-from kvshim.base.advice import Step, under
-from kvshim.base.errors import KvshimError
-from kvshim.base.text import shell
-from kvshim.cli import service
 from kvshim.cli.backup_source import folder_of
-from kvshim.cli.cluster.setup.completion import complete, was_founded
+from kvshim.cli.cancellation import run_cancellable
+from kvshim.cli.cluster.setup import refusals
+from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
+from kvshim.cli.cluster.setup.completion import complete
 from kvshim.cli.cluster.setup.fetching import adopt, fetch
 from kvshim.cli.cluster.setup.plan import SetupPlan
-from kvshim.cli.cluster.setup.target import SetupTarget
 from kvshim.cli.output import outliving_reader
 from kvshim.cli.slow_destination import require_response
+from kvshim.cluster.joining.joiner import is_first_node, is_running_at
 from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.setup_messages import SetupRequest
 from kvshim.config import Config
+from kvshim.config.managed_files import FETCHED_FLAGS, RETENTION_FLAGS
+from kvshim.config.own_host import is_own_host
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
+from kvshim.config.settings_version import SettingsOrder, SettingsVersion
+from kvshim.config.url import parse_url
 from kvshim.host import service_settings
+from kvshim.host.state import Host
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
 from raft.paths import is_dir
 
 
-def check_before_joining(config: Config, token: JoinToken) -> None:
+def check_before_joining(config: Config, token: JoinToken, *, replaces: bool) -> None:
     """Raise `KvshimError` before the token is spent, if the join could not be completed."""
-    target = SetupTarget(config.setup_for, node_has_data=False)
-    target.refuse_other_store()
-    if not target.has_run:
-        _refuse_own_cluster(config.data_dir, token)
+    host = Host.read(config, service_settings.saved_settings())
+    action = ACTIONS[host.state].join
+    if action in (SetupAction.JOIN_IF_OWN_DATA, SetupAction.REFUSE_BYPASSED) and not replaces:
+        _refuse_foreign_data(host, token)
+    if action is SetupAction.REFUSE_OTHER_STORE:
+        raise refusals.other_store(host)
+    if action is SetupAction.REFUSE_BYPASSED:
+        raise refusals.bypassed(host)
     if config.backup is None or (folder := folder_of(config.backup.url)) is None:
         return
     require_response(config.backup.url)
@@ -43,33 +51,40 @@ def check_before_joining(config: Config, token: JoinToken) -> None:
         )
 
 
-def _refuse_own_cluster(data_dir: Path, token: JoinToken) -> None:
-    """The operator may have run `kvshim setup` here too. Its backups would raise a warning."""
-    pki = Pki.of(data_dir)
-    is_other_cluster = pki.exists() and pki.ca_fingerprint() != token.ca_fingerprint
-    if not is_other_cluster or not was_founded(data_dir):
+def _refuse_foreign_data(host: Host, token: JoinToken) -> None:
+    """The operator may have run `kvshim setup` here too, or cloned a member's machine."""
+    pki = Pki.of(host.data_dir)
+    if not pki.exists():
         return
-    steps = [Step("stop it", service.as_root("systemctl stop kvshim"))]
-    for what, folder in (("data", data_dir), ("backups", SERVICE_BACKUP_DIR)):
-        if is_dir(folder):
-            move = shell("mv", "-T", "--backup=numbered", folder, f"{folder}.old")
-            steps.append(Step(f"move its {what} aside", service.as_root(move)))
-    raise KvshimError(
-        "this machine already has a cluster of its own, so it has not joined"
-    ).with_advice(under("if nothing uses that cluster", [*steps, Step("repeat this command")]))
+    if pki.ca_fingerprint() != token.ca_fingerprint:
+        raise refusals.own_cluster(host)
+    if (joined := Joined.load(host.data_dir)) is None:
+        if is_first_node(host.data_dir) and pki.node().holds(time.time()):  # else it may renew
+            raise refusals.clone(host, "the cluster's first node")
+        return
+    for url in map(parse_url, joined.peer_urls):
+        if not is_own_host(url.host) and run_cancellable(is_running_at(pki, url)):
+            raise refusals.clone(host, f"the member that is running at {url.address}")
 
 
-def complete_join(flags: Sequence[str], address: str, joined: Joined | None) -> int:
-    """Set up a node that has joined through `address`, and return the exit code."""
-    plan = SetupPlan(
-        service_settings.settings_in(service_settings.with_service_settings([])),
-        service_settings.settings_in(flags),
-    )
+def complete_join(
+    flags: Sequence[str], address: str, joined: Joined | None, *, is_new: bool
+) -> int:
+    """Set up a node that has joined through `address`, and return the exit code.
+
+    `is_new` is false if it had joined before, so that its settings may be newer than the others'.
+    """
+    plan = SetupPlan(service_settings.saved_settings(), service_settings.settings_in(flags))
     voters = [
         url for m in (joined.members if joined else ()) if not m.learner for url in m.peer_urls
     ]
-    adopt(plan, fetch(plan.config.data_dir, [address, *voters], SetupRequest()))
+    reply = fetch(plan.config.data_dir, [address, *voters], SetupRequest())
+    order = SettingsVersion.read().compared_with(SettingsVersion.of(reply.changes))
+    if not is_new and order is SettingsOrder.AHEAD:
+        plan.settings |= {flag: plan.saved.get(flag, "") for flag in FETCHED_FLAGS}
+    else:
+        adopt(plan, reply)
+        # Where no member has such a flag, one that is left from another cluster would decide.
+        plan.settings |= {flag: "" for flag in RETENTION_FLAGS if not reply.settings.get(flag)}
     with outliving_reader():
-        return complete(
-            plan, SetupTarget(plan.config.setup_for, node_has_data=False), has_fetched=True
-        )
+        return complete(plan, Host.read(plan.config, plan.saved), has_fetched=True)

@@ -14,17 +14,19 @@ from pathlib import Path
 from kvshim.backup.destination.access import SHARED_UID
 from kvshim.backup.layout.encryption import KeyFileError, keyring_of
 from kvshim.base.errors import KvshimError, os_errors_as
+from kvshim.base.text import shell
 from kvshim.cli import service, systemd
 from kvshim.cli.backup_source import folder_of
 from kvshim.config import Config
 from kvshim.config.flag_tables import BY_NAME, env_name
-from kvshim.config.managed_files import KEY_FLAG, MANAGED_FILES, credentials_for
+from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES, credentials_for
 from kvshim.config.service_variables import (
     SERVICE_BACKUP_DIR,
     VARIABLES,
     service_variables,
     variables_text,
 )
+from kvshim.config.settings_version import VERSION_FILE, SettingsVersion
 from kvshim.config.values import parse_duration
 from kvshim.host import service_settings, service_state
 from raft.paths import exists
@@ -42,6 +44,8 @@ class SetupPlan:
     """The object store's variables, if they change."""
     new_folder: Path | None = None
     """A backup folder to create, or to give to the service's user."""
+    fetched_version: SettingsVersion | None = None
+    """That of the member whose settings these are."""
 
     @property
     def config(self) -> Config:
@@ -57,6 +61,13 @@ class SetupPlan:
     def changed(self) -> dict[str, str]:
         """The settings that differ from the saved ones."""
         return {n: text for n, text in self.settings.items() if text != self.saved.get(n, "")}
+
+    @property
+    def shared_changes(self) -> list[str]:
+        """What changes of all that members fetch from each other, without secrets."""
+        flags = [shell(f"--{n}={self.changed[n]}") for n in FETCHED_FLAGS if n in self.changed]
+        files = [str(path) for path in MANAGED_FILES.values() if path in self.files]
+        return [*flags, *files, *(["the credentials"] if self.credentials else [])]
 
     def put_file(self, flag: str, text: str) -> None:
         """Give the managed file of this flag a content, and use it."""
@@ -120,20 +131,23 @@ class SetupPlan:
         service.make_user()
         _take_uid(self.shared_uid)
         os.umask(service.PUBLIC_UMASK)  # the service must be able to enter their directory
-        for path, text in self.files.items():
-            with os_errors_as(KvshimError, f"cannot write {path}"):
-                systemd.write(path, text, mode=0o600)
+        # An own version comes first and a fetched one last, so that after an interruption this
+        # member never seems to lack its own change, or to have another's.
+        for path, text in sorted(self.files.items(), key=lambda file: file[0] != VERSION_FILE):
+            _write_secret(path, text)
         for flag, path in MANAGED_FILES.items():
-            if self.settings.get(flag) == str(path) and exists(path):
-                with os_errors_as(KvshimError, f"cannot give {path} to the service"):
-                    path.chmod(0o600)
-                    shutil.chown(path, service.USER, service.USER)
+            if self.settings.get(flag) == str(path):
+                _give_to_service(path)
+        _give_to_service(VERSION_FILE)
         if self.new_folder:
             with suppress(OSError):  # a share may refuse root; the first backup names the cure
                 self.new_folder.mkdir(mode=0o700, exist_ok=True)
                 shutil.chown(self.new_folder, service.USER, service.USER)
         if needs_start:
             service.install(self.flags, config.data_dir, self.credentials)
+        if self.fetched_version is not None and self.fetched_version != SettingsVersion.read():
+            _write_secret(VERSION_FILE, self.fetched_version.text)
+            _give_to_service(VERSION_FILE)
 
     @property
     def shared_uid(self) -> int | None:
@@ -150,7 +164,19 @@ class SetupPlan:
     @property
     def _needs_start(self) -> bool:
         """The node reads its files again by itself."""
-        return bool(self.changed or self.credentials) or not service_state.is_active()
+        return bool(self.changed or self.credentials) or not service_state.is_running_and_enabled()
+
+
+def _write_secret(path: Path, text: str) -> None:
+    with os_errors_as(KvshimError, f"cannot write {path}"):
+        systemd.write(path, text, mode=0o600)
+
+
+def _give_to_service(path: Path) -> None:
+    if exists(path):
+        with os_errors_as(KvshimError, f"cannot give {path} to the service"):
+            path.chmod(0o600)
+            shutil.chown(path, service.USER, service.USER)
 
 
 def _take_uid(uid: int | None) -> None:

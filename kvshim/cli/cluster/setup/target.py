@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.text import shell
 from kvshim.cli import systemd
@@ -14,12 +13,11 @@ from kvshim.cli.cluster.client_cert import kubeadm_settings
 from kvshim.cli.service import as_root
 from kvshim.config import Config, SetupFor
 from kvshim.host import distributions
-from kvshim.host.distribution import UsedStore
 from kvshim.host.k0s import storage_settings
 from kvshim.host.k3s import K3sSettings, datastore_settings
+from kvshim.host.state import Host
 from kvshim.migration.api_server import ApiServerCertificate
 from kvshim.pki.client_files import ClientFiles
-from raft.paths import exists
 
 
 def detected() -> SetupFor:
@@ -29,45 +27,35 @@ def detected() -> SetupFor:
 
 
 class SetupTarget:
-    """One distribution, as it is on this machine. Raises `KvshimError` if that cannot be read."""
+    """Connects the machine's distribution to the node, or says how to."""
 
-    def __init__(self, kind: SetupFor, *, node_has_data: bool) -> None:
-        found = self._found = distributions.read(kind)
-        self.kind, self.name, self.to_keep = kind, found.name, found.to_keep
+    def __init__(self, host: Host) -> None:
+        found = self._found = host.kubernetes
+        self.kind, self.name, self.to_keep = found.kind, found.name, found.to_keep
         self.has_run = found.has_run
         self.files = ClientFiles.in_folder(found.certificates)
         """The API server's certificate."""
-        is_beside_node = kind is SetupFor.KUBEADM and node_has_data and found.etcd is not None
-        self.uses_kvshim = found.store is UsedStore.KVSHIM or is_beside_node
-        if self.uses_kvshim:
+        if host.uses_kvshim:
             with suppress(KvshimError):  # it has none yet, or one that is not kvshim's
                 self.files = ApiServerCertificate.of(found).files
-
-    @property
-    def has_used_kvshim(self) -> bool:
-        return exists(self.files.certificate) or (self.uses_kvshim and self.has_run)
-
-    def refuse_other_store(self) -> None:
-        """Raise `KvshimError` if the distribution has its data elsewhere."""
-        if self.uses_kvshim or self._found.store is UsedStore.NONE:
-            return
-        steps = [Step("print the steps that move its data to kvshim", "kvshim migrate plan")]
-        if self.kind is SetupFor.K3S:
-            condition = "if you have only just installed K3s"
-            steps += [
-                Step("uninstall it", "k3s-uninstall.sh", condition=condition, loses="its cluster"),
-                Step("repeat this command, and then install K3s", condition=condition),
-            ]
-        raise KvshimError(
-            f"{self.name} keeps its data in another store, so nothing was changed"
-        ).with_advice(steps)
+        names_files = found.etcd is not None and found.etcd.cert_file == str(self.files.certificate)
+        self._is_connected = host.uses_kvshim and (found.has_run or names_files)
 
     def settings_file(self, config: Config) -> tuple[Path, str] | None:
         """The file that points K3s to this node, if that is still missing."""
-        if not isinstance(self._found, K3sSettings) or self.uses_kvshim:
+        if not isinstance(self._found, K3sSettings) or self._is_connected:
             return None
         lines = datastore_settings(local_endpoint(config), self.files)
         return self._found.drop_in, "".join(f"{line}\n" for line in lines)
+
+    def notes(self) -> Iterator[str]:
+        """About settings that were prepared for a distribution that has not run."""
+        found = self._found
+        if isinstance(found, K3sSettings) and not self.has_run and found.embedded_etcd_settings:
+            yield (
+                "Note: these settings of K3s are for its own etcd, and will have no effect:"
+                f" {', '.join(found.embedded_etcd_settings)}."
+            )
 
     def write_settings(self, config: Config) -> None:
         """Raises `KvshimError`."""
@@ -83,20 +71,15 @@ class SetupTarget:
         else:
             yield "Restart the API server, so that it uses the new certificate."
 
-    def install_lines(self, config: Config, *, is_new_cluster: bool) -> Iterator[str]:
-        """For a distribution that has not run on this machine."""
+    def install_lines(self, config: Config, *, is_empty: bool) -> Iterator[str]:
+        """For a distribution that has not run here. `is_empty`: it is its cluster's first."""
         endpoint, folder = local_endpoint(config), self.files.ca.parent
-        if self.kind is SetupFor.K3S and self._found.is_installed:
-            yield "Next, start K3s:"
-            yield f"  {as_root('systemctl restart k3s')}"
-        elif self.kind is SetupFor.K3S:
-            token = "" if is_new_cluster else "K3S_TOKEN=TOKEN "
-            yield f"Next, install K3s{'' if is_new_cluster else ', with the token of the cluster'}:"
-            yield f"  curl -sfL https://get.k3s.io | {token}sh -"
+        if isinstance(self._found, K3sSettings):
+            yield from _k3s_lines(self._found, is_empty=is_empty)
         elif self.kind is SetupFor.K0S:
             yield "Next, put this under `spec:` in /etc/k0s/k0s.yaml:"
             yield from (f"  {line}" for line in storage_settings(endpoint, folder, "/registry"))
-            token = "" if is_new_cluster else " --token-file=/etc/k0s/token"
+            token = "" if is_empty else " --token-file=/etc/k0s/token"
             if token:
                 yield "Run `k0s token create --role=controller` on another controller, and save the"
                 yield "token in /etc/k0s/token here (docs/k0s.md#add-and-remove-controllers)."
@@ -105,11 +88,30 @@ class SetupTarget:
             yield f"  k0s install controller -c /etc/k0s/k0s.yaml{token}"
             yield f"  {shell('chown', '-R', 'kube-apiserver', folder)}"
             yield "  systemctl start k0scontroller"
-        elif is_new_cluster:
-            yield "Next, put this into the ClusterConfiguration for `kubeadm init --config`:"
+        elif is_empty:
+            yield "Next, put this into the ClusterConfiguration for `kubeadm init --config`. For"
+            yield "more machines to join, HOST must be a DNS name or a load balancer for them all:"
+            yield "  controlPlaneEndpoint: HOST:6443"
             yield from kubeadm_settings(folder, [endpoint])
         else:
             yield "Next, run `kubeadm join --control-plane`, or `kubeadm init` after a restore."
+
+
+def _k3s_lines(found: K3sSettings, *, is_empty: bool) -> Iterator[str]:
+    """With an external store, K3s does not compare a new server's settings with the cluster's."""
+    if found.has_agent:
+        yield "K3s's agent cannot run beside a server. Drain this node, and stop the agent:"
+        yield f"  {as_root('systemctl disable --now k3s-agent')}"
+    if found.is_installed:
+        yield "Next, start K3s:" if is_empty else "Next, start K3s, with the cluster's token:"
+        yield f"  {as_root('systemctl restart k3s')}"
+    elif is_empty:
+        yield "Next, install K3s:"
+        yield "  curl -sfL https://get.k3s.io | sh -"
+    else:
+        yield "Next, install K3s with the cluster's token and version, which `k3s --version` shows"
+        yield "on a server. If that has /etc/rancher/k3s/config.yaml or flags, use the same here:"
+        yield "  curl -sfL https://get.k3s.io | INSTALL_K3S_VERSION=VERSION K3S_TOKEN=TOKEN sh -"
 
 
 def local_endpoint(config: Config) -> str:

@@ -1,0 +1,42 @@
+"""What `kvshim setup` and a join do in each state of the machine (ADR 0072). Pure."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from kvshim.host.state import HostState
+
+
+class SetupAction(Enum):
+    """`refusals` has the way on from each refusal."""
+
+    FOUND = auto()
+    """Start a new cluster. If the destination has backups, that needs --new-cluster."""
+    FOUND_IF_TOLD = auto()
+    """Refuse without --new-cluster."""
+    COMPLETE = auto()
+    """Install the service for the data, with addresses and TLS for its clients."""
+    CHANGE = auto()
+    """Fetch what this member has missed, and then change what is given."""
+    JOIN = auto()
+    JOIN_IF_OWN_DATA = auto()
+    """Refuse a clone and another cluster's data, or else continue an earlier join."""
+    REFUSE_OTHER_STORE = auto()
+    REFUSE_BYPASSED = auto()
+    """A join first refuses data that is not this member's."""
+
+
+class Actions(NamedTuple):
+    setup: SetupAction
+    join: SetupAction
+
+
+ACTIONS: Final = {
+    HostState.FRESH: Actions(SetupAction.FOUND, SetupAction.JOIN),
+    HostState.DATA_LOST: Actions(SetupAction.FOUND_IF_TOLD, SetupAction.JOIN),
+    HostState.OTHER_STORE: Actions(SetupAction.REFUSE_OTHER_STORE, SetupAction.REFUSE_OTHER_STORE),
+    HostState.UNSERVED: Actions(SetupAction.COMPLETE, SetupAction.JOIN_IF_OWN_DATA),
+    HostState.NODE: Actions(SetupAction.CHANGE, SetupAction.JOIN_IF_OWN_DATA),
+    HostState.BYPASSED: Actions(SetupAction.REFUSE_BYPASSED, SetupAction.REFUSE_BYPASSED),
+}

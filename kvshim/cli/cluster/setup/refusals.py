@@ -1,0 +1,170 @@
+"""The refusals of `kvshim setup` and of a join, each with its ways on. Their steps delete no data
+of kvshim's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from kvshim.advice.machine import Machine
+from kvshim.advice.runners import Runner
+from kvshim.base.advice import Step, under
+from kvshim.base.errors import KvshimError
+from kvshim.base.text import shell
+from kvshim.cli.admin_options import CommandUsageError
+from kvshim.cli.cluster.setup.fetching import peer_addresses
+from kvshim.cli.service import as_root
+from kvshim.config import SetupFor
+from kvshim.config.service_variables import SERVICE_BACKUP_DIR, VARIABLES
+from kvshim.config.settings_version import VERSION_FILE
+from kvshim.host.distribution import UsedStore
+from kvshim.host.state import STATE_FLAG, Host, HostState
+from raft.paths import exists
+
+_REPEAT: Final = Step("repeat this command")
+
+
+def other_store(host: Host) -> KvshimError:
+    """For `HostState.OTHER_STORE`."""
+    found = host.kubernetes
+    if not found.has_run and not found.has_store_files and found.files:
+        files = ", ".join(map(str, found.files))
+        return KvshimError(
+            f"{found.name}'s settings name another store, so nothing was changed"
+        ).with_advice([Step(f"remove that store from {files}"), _REPEAT])
+    steps = [Step("print the steps that move its data to kvshim", as_root("kvshim migrate plan"))]
+    if found.kind is SetupFor.K3S:
+        again = Step("repeat this command, and then install K3s")
+        steps += under("if you have only just installed K3s", [*_reset(host), again])
+    return _keeps_data_elsewhere(host).with_advice(steps)
+
+
+def bypassed(host: Host) -> KvshimError:
+    """For `HostState.BYPASSED`: the operator chooses between two clusters."""
+    found = host.kubernetes
+    if found.store is not UsedStore.OWN or found.kind is SetupFor.MICROK8S:
+        return other_store(host)
+    install = Step(f"install {found.name} as that command says, with the old {found.identity}")
+    keep_ours = [*_reset(host), Step("connect it again", as_root("kvshim setup")), install]
+    migrate = Step("print the steps that move its data to kvshim", as_root("kvshim migrate plan"))
+    steps = [
+        *under("if you want the cluster that kvshim holds", keep_ours),
+        *under(
+            f"if you want the one that {found.name} has now",
+            [*_leave(host), *_set_aside(host), migrate],
+        ),
+    ]
+    return _keeps_data_elsewhere(host).with_advice(steps)
+
+
+def no_new_cluster(
+    host: Host, settings: Mapping[str, str], saved: Mapping[str, str]
+) -> KvshimError:
+    """For a machine without data, where it or the backups' destination has had a cluster."""
+    source = settings.get("backup-to") or "BACKUPS"
+    if host.state is HostState.FRESH:
+        reason = f"{source} holds backups of a cluster"
+    elif host.has_used_kvshim:
+        reason = f"{host.kubernetes.name} has used kvshim on this machine"
+    else:
+        reason = "the kvshim service has had data on this machine"
+    restore = shell("kvshim", "restore", "--from", source, "--data-dir", host.data_dir)
+    if key_file := settings.get("backup-key-file"):
+        restore += f" {shell('--key-file', key_file)}"
+    join = [
+        Step("run `kvshim add-node` on a voter, with --replace NAME if this was a member"),
+        Step("run the printed `kvshim join` here"),
+    ]
+    afresh = [*_reset(host), Step("repeat this command with --new-cluster")]
+    steps = [
+        *under("if other members still run", join),
+        Step("restore it", as_root(restore), condition="if the whole cluster is lost"),
+        *under("if you want an empty cluster", afresh),
+    ]
+    if STATE_FLAG in saved:
+        steps.insert(0, Step("mount it", condition="if the data's disk is not mounted"))
+    return KvshimError(
+        f"{reason}, but {host.data_dir} has no data, so no new cluster was started"
+    ).with_advice(steps)
+
+
+def holds_cluster(host: Host) -> KvshimError:
+    """For --new-cluster on a machine with data."""
+    again = shell("kvshim", "setup", "--for", host.kubernetes.kind.value, "--new-cluster")
+    start = Step("start the new one", as_root(again))
+    afresh = [*_leave(host), *_reset(host), *_set_aside(host), start]
+    steps = [
+        Step("omit --new-cluster", condition="if you want to keep it"),
+        *under("if you want an empty cluster in its place", afresh),
+    ]
+    return CommandUsageError(f"{host.data_dir} already holds a cluster").with_advice(steps)
+
+
+def own_cluster(host: Host) -> KvshimError:
+    """For a join with another cluster's data. After a restore, the settings and keys still hold."""
+    steps = [
+        *under(
+            "if nothing needs that cluster",
+            [*_leave(host), *_reset(host), *_set_aside(host), _REPEAT],
+        ),
+        *under("if the other one was restored from it", [*_data_aside(host), _REPEAT]),
+    ]
+    return KvshimError(
+        "this machine already has a cluster of its own, so it has not joined"
+    ).with_advice(steps)
+
+
+def clone(host: Host, original: str) -> KvshimError:
+    """For a join with the data of a member of the same cluster."""
+    steps = under("if this machine is its clone", [*_reset(host), *_set_aside(host), _REPEAT])
+    keep = Step("keep its data, and run this on the new machine", condition="if it is the original")
+    return KvshimError(
+        f"{host.data_dir} has the data of {original}, so this machine has not joined"
+    ).with_advice([*steps, keep])
+
+
+def _keeps_data_elsewhere(host: Host) -> KvshimError:
+    name = host.kubernetes.name
+    return KvshimError(f"{name} keeps its data in another store, so nothing was changed")
+
+
+def _leave(host: Host) -> list[Step]:
+    if not peer_addresses(host.data_dir)[1]:
+        return []
+    return [Step("unless its other members go too, run `kvshim remove-node NAME` for this one")]
+
+
+def _reset(host: Host) -> list[Step]:
+    """A distribution that has run keeps the token and the certificates of its cluster."""
+    found = host.kubernetes
+    if not found.has_run and not (found.has_store_files and found.is_installed):
+        return []
+    loses = f"its {found.identity}, its own database and its local volumes"
+    return [Step(f"remove {found.name} from this machine", _root(found.reset), loses=loses)]
+
+
+def _data_aside(host: Host) -> list[Step]:
+    here = Machine(str(host.data_dir), Runner.SERVICE)
+    stop = Step("stop kvshim", "systemctl disable --now kvshim")
+    return [replace(step, command=_root(step.command)) for step in (stop, here.move_data_aside())]
+
+
+def _set_aside(host: Host) -> list[Step]:
+    """Leaves nothing of the cluster that a join or a new cluster would take over."""
+    paths = [path for path in (VARIABLES, VERSION_FILE.parent, SERVICE_BACKUP_DIR) if exists(path)]
+    moves = " && ".join(map(_move_aside, paths))
+    rest = Step("move its settings, keys and local backups aside", _root(moves))
+    return [*_data_aside(host), *([rest] if paths else [])]
+
+
+def _move_aside(path: Path) -> str:
+    return shell("mv", "-T", "--backup=numbered", path, f"{path}.old")
+
+
+def _root(command: str) -> str:
+    """`sudo` runs only one program, and the user's shell may not see into root's folders."""
+    needs_shell = "&&" in command and as_root(command) != command
+    return as_root(shell("sh", "-c", command) if needs_shell else command)
