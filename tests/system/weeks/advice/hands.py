@@ -157,7 +157,9 @@ class Hands:
         output = machine.run(step.command)
         if output.refusal:
             lines = reading.in_error(output.stderr)
-            if lines and f"`{step.command}`" not in output.stderr:
+            # Stopping the node now would hide that the advice has no such step.
+            lacks_stop = says(output.stderr, wording("data_dir.in_use"))
+            if lines and not lacks_stop and f"`{step.command}`" not in output.stderr:
                 raise Diverted(machine, lines)  # it has compared again, and found newer data
             raise Violation(Broken.ADVICE, f"`{step.command}` fails on {machine.name}: {output}")
         if says(output.stdout, wording("recover.start_as_existing")):
