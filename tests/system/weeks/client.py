@@ -134,6 +134,10 @@ class Client:
         self._write(key, self._ledger.new_value(key), 0, seconds=seconds)
         return key
 
+    def update(self) -> None:
+        key = UPDATED + b"%d" % self._random.randrange(6)
+        self._write(key, self._ledger.new_value(key), self.cache.get(key, (0,))[0])
+
     def add_event(self) -> None:
         """A key whose lease nobody renews."""
         self._create_leased(EXPIRING, EXPIRING_TTL)
@@ -207,16 +211,12 @@ class Client:
                 thread.join(0.1)
 
     def _request(self) -> None:
-        requests = (self._update, self._churn, self._renew, self.create, self.list, self.add_event)
+        requests = (self.update, self._churn, self._renew, self.create, self.list, self.add_event)
         self._random.choices(requests, (8, 4, 4, 1, 1, 1))[0]()
 
     def _read(self) -> None:
         """Also while a write hangs, so that a member which is cut off or paused has a read."""
         self.list(UPDATED)
-
-    def _update(self) -> None:
-        key = UPDATED + b"%d" % self._random.randrange(6)
-        self._write(key, self._ledger.new_value(key), self.cache.get(key, (0,))[0])
 
     def _churn(self) -> None:
         if len(pods := self.list(DELETED)) < 5:

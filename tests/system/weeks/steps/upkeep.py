@@ -14,7 +14,7 @@ from tests.support.grpc_client import prefix_end
 from tests.support.waiting import WaitTimeout, repeating, wait_until
 from tests.system.real_cuts.load import BALLAST_BYTES, BALLAST_COUNT
 from tests.system.weeks import healing, judge, membership
-from tests.system.weeks.client import new_key
+from tests.system.weeks.client import UPDATED, new_key
 from tests.system.weeks.model import EVERYONE, NOBODY, Effect
 from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import NOTIFY_SECONDS, SCRUB_SECONDS
@@ -25,6 +25,7 @@ QUOTA_BYTES, RUNAWAY_BYTES = 4 << 20, 64 << 10
 RUNAWAY = b"/registry/configmaps/"
 BALLAST = b"/ballast/"
 BALLAST_KEYS = 18
+BUSY_SECONDS, BUSY_PAUSE_SECONDS = 8, 0.05
 passes = step(Effect.NONE, hits=NOBODY, lasts=False, seconds=1)
 
 
@@ -163,6 +164,24 @@ def interrupted_snapshot(site, machine):
     site.chores.append(unload)
     yield
     machine.start()
+
+
+@step(Effect.NONE, hits=NOBODY, lasts=False, seconds=1, only_with=(Variant.RARE_COMMITS,))
+def busy_client(site, _):
+    """A client reads after its writes, so often that many reads meet an extended transaction.
+
+    A transaction is extended after a second, and the status check for notifications commits it
+    every two. The usual requests are too rare for that window.
+    """
+    if voters := site.model.must_write and site.model.healthy & site.model.voters:
+        client, until = site.clients[min(voters)], time.monotonic() + BUSY_SECONDS
+        while time.monotonic() < until:
+            with suppress(grpc.RpcError):
+                client.update()  # may commit, since it closely follows a read
+                client.update()
+                client.list(UPDATED)
+            time.sleep(BUSY_PAUSE_SECONDS)
+        yield
 
 
 @passes
