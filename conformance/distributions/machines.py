@@ -13,7 +13,7 @@ import psutil
 
 from conformance.distributions.stand_ins import CERT, K3S, KEY, KUBECONFIG, SNAP
 from tests.support.datastore import REPOSITORY
-from tests.support.distributions import SECRET, k3s_files, microk8s_files
+from tests.support.distributions import k3s_files, microk8s_files
 from tests.support.program import KVSHIM
 
 ENVIRONMENT = {"PATH": "/run/lab/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
@@ -61,9 +61,8 @@ class Machine:
 
     def install_k3s(self, *flags: str) -> None:
         tls = [K3S / "tls/etcd" / name for name in ("server-ca", "client")]
-        self._install("k3s", k3s_files(*flags), K3S / "cred/admin.kubeconfig", tls)
-        self.run(f"cd {K3S}; echo {SECRET} > token; chmod 700 . cred tls; chmod 600 token cred/*")
-        self.run("mkdir -p /etc/rancher/k3s; systemctl enable --now k3s")
+        self._install("k3s", k3s_files(*flags), tls)
+        self.run(f"chmod 700 {K3S} {K3S}/tls; systemctl enable --now k3s")
 
     def install_k0s(self, *flags: str) -> None:
         """As `k0s install controller`, this does not start it."""
@@ -73,15 +72,16 @@ class Machine:
     def install_microk8s(self) -> None:
         tls = [SNAP / "certs/ca", SNAP / "var/kubernetes/backend/cluster"]
         self.run(f"mkdir -p {SNAP.parent}/7; ln -s 7 {SNAP}")
-        self._install("microk8s", microk8s_files(), SNAP / "credentials/client.config", tls)
+        self.write(SNAP / "credentials/client.config", json.dumps(KUBECONFIG))
+        self._install("microk8s", microk8s_files(), tls)
         self.run("microk8s configure")
         for name in ("kubelite", "k8s-dqlite", "apiserver-kicker"):
             unit = f"/etc/systemd/system/snap.microk8s.daemon-{name}.service"
             self.write(unit, f"[Service]\nExecStart=microk8s {name}\n")
 
-    def _install(self, name: str, files: dict[str, str], config: Path, tls: list[Path]) -> None:
+    def _install(self, name: str, files: dict[str, str], tls: list[Path]) -> None:
         self.distribution = name
-        for path, text in {**files, config: json.dumps(KUBECONFIG)}.items():
+        for path, text in files.items():
             self.write(path, text)
         for path in tls:
             self.run(f"install -D -m 644 {CERT} {path}.crt; install -m 600 {KEY} {path}.key")

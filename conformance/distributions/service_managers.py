@@ -53,9 +53,10 @@ def log_of(unit: str) -> Path:
     return Path(f"/run/lab/shared/{socket.gethostname()}-{unit}.log")
 
 
-def start(unit: str) -> None:
+def start(unit: str, *, waits: bool) -> bool:
+    """False if a unit of Type=notify fails before it is ready."""
     if signal_unit(unit):
-        return
+        return True
     files = [UNITS / f"{unit}.service", *sorted((UNITS / f"{unit}.service.d").glob("*.conf"))]
     text = "\n".join(path.read_text() for path in files).replace("\\\n", " ")
     settings = dict(line.partition("=")[::2] for line in text.splitlines())
@@ -65,15 +66,16 @@ def start(unit: str) -> None:
     command = [*as_user(settings.get("User", "root")), *shlex.split(settings["ExecStart"])]
     command = ["bash", "-c", 'SYSTEMD_EXEC_PID=$$ exec "$@"', "bash", *command]
     os.umask(int(settings.get("UMask", "022"), 8))
-    if settings.get("Type") != "notify":
+    if settings.get("Type") != "notify" or not waits:
         spawn(unit, command, variables)
-        return
+        return True
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
         notices.bind(f"\0{unit}")
         process = spawn(unit, command, variables | {"NOTIFY_SOCKET": f"@{unit}"})
         while process.poll() is None:
             if select.select([notices], [], [], 0.1)[0] and b"READY=1" in notices.recv(4096):
-                return
+                return True
+    return process.returncode == 0
 
 
 def stop(unit: str) -> None:
@@ -103,10 +105,14 @@ def systemctl(*arguments: str) -> bool:
         (ENABLED / unit).unlink(missing_ok=True)
     if "--now" in arguments:
         verb = {"enable": "start", "disable": "stop"}[verb]
-    actions = {"start": [start], "stop": [stop], "restart": [stop, start]}
-    for action in () if verb in ("enable", "disable") else actions[verb]:
-        action(unit)
-    return True
+    assert verb in ("enable", "disable", "start", "stop", "restart"), verb
+    if verb in ("stop", "restart"):
+        stop(unit)
+    if verb not in ("start", "restart"):
+        return True
+    # `show` knows no jobs, for which kvshim's own commands would wait.
+    blocks = "--no-block" not in arguments
+    return start(unit, waits=blocks or unit == "kvshim") or not blocks
 
 
 def systemd_run(*arguments: str) -> bool:

@@ -8,18 +8,24 @@ import argparse
 import json
 import os
 import socket
+import ssl
 import subprocess
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
+from http.client import HTTPException
 from pathlib import Path
+from urllib.request import urlopen
 
 import yaml
 
+from conformance.distributions.k3s_bootstrap import K3S, Store, bootstrap
 from conformance.distributions.service_managers import as_user
 from tests.support.distributions import k0s_files
 
-K3S, K0S = Path("/var/lib/rancher/k3s/server"), Path("/var/lib/k0s")
+K0S = Path("/var/lib/k0s")
+K3S_VERSION = os.getenv("STAND_IN_VERSION") or "v1.37.0+k3s1"
 SNAP = Path("/var/snap/microk8s/current")
 NAME = socket.gethostname()
 ADDRESS = NAME.replace("node-", "192.0.2.")
@@ -109,15 +115,15 @@ def start_etcd(
 
 def k3s_settings(arguments: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser()
-    for name in ("endpoint", "cafile", "certfile", "keyfile"):
-        parser.add_argument(
-            f"--datastore-{name}", default=os.getenv(f"K3S_DATASTORE_{name.upper()}")
-        )
-    for name in ("server", "token", "token-file", "cluster-reset-restore-path"):
+    datastore = (f"datastore-{name}" for name in ("endpoint", "cafile", "certfile", "keyfile"))
+    for name in (*datastore, "token", "token-file"):
+        parser.add_argument(f"--{name}", default=os.getenv(f"K3S_{name.upper().replace('-', '_')}"))
+    for name in ("server", "cluster-reset-restore-path"):
         parser.add_argument(f"--{name}")
     parser.add_argument("--etcd-arg", action="append", default=[], type="--{}".format)
     parser.add_argument("--service-cidr", default="")
     parser.add_argument("--tls-san", action="append")
+    parser.add_argument("--disable", action="append")
     parts = (f"disable-{name}" for name in ("apiserver", "scheduler", "controller-manager"))
     for name in ("cluster-init", "cluster-reset", "etcd-s3", *parts):
         parser.add_argument(f"--{name}", nargs="?", const=True, type=yaml.safe_load)
@@ -130,6 +136,10 @@ def k3s_settings(arguments: Sequence[str]) -> argparse.Namespace:
 def k3s(command: str, *arguments: str) -> None:
     if command == "kubectl":
         kubectl(K3S / "cred/admin.kubeconfig", arguments)
+    if command in ("--version", "-v"):
+        print(f"k3s version {K3S_VERSION} (0123abcd)\ngo version go1.26.0")
+        return
+    notify_socket = os.environ.pop("NOTIFY_SOCKET", "")  # or the API server would use it too early
     given, data = k3s_settings(arguments), K3S / "db/etcd"
     url = given.datastore_endpoint or ""
     assert not (url and given.disable_apiserver)
@@ -148,8 +158,32 @@ def k3s(command: str, *arguments: str) -> None:
         flags = etcd_flags(url, *files)
     else:
         flags = start_kine(url or K3S / "db/state.db", K3S / "kine.sock")
-    if not given.disable_apiserver:
+    bootstrap(given, Store(flags), json.dumps(KUBECONFIG))
+    if given.disable_apiserver:
+        notify_ready(notify_socket)
+    elif os.fork():
         api_server(flags)
+    elif wait_for_api_server():
+        notify_ready(notify_socket)
+
+
+def wait_for_api_server() -> bool:
+    """False if that, the parent of this process, has exited."""
+    parent, tls = os.getppid(), ssl.create_default_context(cafile=CERT)
+    tls.load_cert_chain(CERT, KEY)
+    while os.getppid() == parent != 1:
+        with suppress(OSError, HTTPException):
+            for page in ("readyz", "api/v1/namespaces/default"):
+                urlopen(f"https://127.0.0.1:6443/{page}", timeout=5, context=tls).close()
+            return True
+        time.sleep(0.3)
+    return False
+
+
+def notify_ready(address: str) -> None:
+    with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
+        notices.sendto(b"READY=1", address.replace("@", "\0"))
+    time.sleep(1)  # systemd finds the unit by its sender, which must still exist
 
 
 def k0s(command: str, *arguments: str) -> None:

@@ -20,11 +20,13 @@ from conformance.real_cluster.network import NUMBERS, address_of
 from tests.support.datastore import BUILD_DIR, REPOSITORY
 
 USER = "admin"
+LEDGER_KUBECONFIG = "/opt/k3s/admin.kubeconfig"
+"""It embeds its certificates, so it also works outside the machine."""
 FILES = Path(__file__).with_name("bare_files")
 PACKAGES = "systemd-sysv,dbus,iproute2,procps,sudo,python3,curl,ca-certificates"
 MODULES = (
     *("conformance/distributions/stand_ins.py", "conformance/distributions/service_managers.py"),
-    *("conformance/real_cluster/k3s_stand_in.py", "tests/support/distributions.py"),
+    *("conformance/distributions/k3s_bootstrap.py", "tests/support/distributions.py"),
 )
 PROGRAMS = (
     *(BUILD_DIR / name for name in ("etcdctl", "kine", "kube-apiserver")),
@@ -88,4 +90,4 @@ def _add_stand_in(root: Path) -> None:
     for path, file in ((CERT, cert), (KEY, key)):
         data = base64.b64encode(file.read_bytes()).decode()
         embedded = embedded.replace(f'": "{path}"', f'-data": "{data}"')
-    (home / "admin.kubeconfig").write_text(embedded)
+    (root / LEDGER_KUBECONFIG.lstrip("/")).write_text(embedded)

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from conformance.distributions.k3s_bootstrap import K3S, NEWER_FILES, OTHER_TOKEN
 from conformance.real_cluster import host, production
-from conformance.real_cluster.bare_disk import bare_disk
+from conformance.real_cluster.bare_disk import LEDGER_KUBECONFIG, bare_disk
 from conformance.real_cluster.blocks import block
-from conformance.real_cluster.k3s_stand_in import KUBECONFIG, OTHER_TOKEN
 from conformance.real_cluster.lab import API_SERVERS, Lab
 from conformance.real_cluster.node import CommandFailed, Node
 from conformance.real_cluster.production import (
@@ -131,7 +131,7 @@ def first_machine(lab):
     with log_in(lab, lab[1]) as shell:
         shell.run(install)
         lab.notes["token"] = set_up_despite_interrupts(lab, shell, setup).splitlines()[-1]
-    lab.start_ledger(lab[1].read(KUBECONFIG), servers=API_SERVERS[:3])
+    lab.start_ledger(lab[1].read(LEDGER_KUBECONFIG), servers=API_SERVERS[:3])
 
 
 def second_and_third(lab):
@@ -244,14 +244,22 @@ def restore(lab: Lab, shell: Session) -> str:
 
 
 def assert_other_tokens_are_refused(lab: Lab, node: Node, install: str) -> None:
-    """Not in the transcript, since this checks the stand-in."""
+    """Not in the transcript, since this checks the stand-in.
+
+    A start without a token leaves files with which the right token fails too.
+    """
     token = lab.notes["token"]
-    for command in (install.replace(f"K3S_TOKEN={token}", ""), install.replace(token, "other")):
+    for command, error in (
+        (install.replace(f"K3S_TOKEN={token}", ""), OTHER_TOKEN),
+        (install, NEWER_FILES),
+        (install.replace(token, "other"), OTHER_TOKEN),
+    ):
         since = time.time()
         with Session(node, {}, []) as shell, pytest.raises(CommandFailed):
             shell.run(command)
         node.run("systemctl stop k3s")
-        node.wait(f"journalctl -t k3s --since=@{since:.3f} | grep -F '{OTHER_TOKEN}'", 20)
+        node.wait(f"journalctl -t k3s --since=@{since:.3f} | grep -F '{error}'", 20)
+    node.run(f"rm -r {K3S}/{{tls,cred}}")
 
 
 def uninstall(lab):
