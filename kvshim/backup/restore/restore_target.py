@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from typing import Final
 
 from kvshim.backup.destination.destinations import Destination
 from kvshim.backup.layout import catalog
@@ -11,10 +12,14 @@ from kvshim.backup.layout.catalog import FullBackup, Timeline
 from kvshim.backup.layout.changes import TimeMark
 from kvshim.backup.layout.encryption import KeyFileError, Keyring
 from kvshim.backup.layout.histories import History, replaced_by
+from kvshim.backup.layout.names import ChangesName
 from kvshim.backup.layout.spans import PRECISION_MS, Span, runs_of, spans_of
 from kvshim.backup.layout.times import STEP_BACK_MS_MAX, format_start, format_time
 from kvshim.backup.restore.rebuild import DamagedChanges, read_changes
 from kvshim.backup.restore.restore_selection import BackupNotFound, choose, first_manifest
+
+_WRONG_CLOCK_MS: Final = 60_000
+"""Status reports no smaller difference. Within it, the sender's clock may as well be behind."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +196,7 @@ async def _last_target_at(
         if span.holds(time_ms):
             return await _moment(destination, head, window, keys, time_ms)
     span, window = max(spans, key=lambda pair: pair[0].to_ms)
-    target = await _moment(destination, head, window, keys, span.to_ms)
+    target = await _moment(destination, head, window, keys, span.to_ms, asked_ms=time_ms)
     if time_ms > max(timeline.end.time_ms for timeline in head.restorable_timelines):
         missing = f"{format_time(time_ms)} is later than the newest backup of cluster {head.label}"
     else:
@@ -243,9 +248,18 @@ async def _window(
 
 
 async def _moment(
-    destination: Destination, history: History, window: Timeline, keys: Keyring, time_ms: int
+    destination: Destination,
+    history: History,
+    window: Timeline,
+    keys: Keyring,
+    time_ms: int,
+    *,
+    asked_ms: int = 0,
 ) -> RestoreTarget:
-    """The last restore point up to `time_ms`, which must be in one of the timeline's spans."""
+    """The last restore point up to `time_ms`, which must be in one of the timeline's spans.
+
+    `asked_ms` is the later time for which that one stands in.
+    """
     backup = _backup_at(window, time_ms)
     assert backup is not None
     chain = window.since(backup.index)
@@ -258,22 +272,21 @@ async def _moment(
             damage = str(error)
             continue
         if moments := [moment for moment in changes.moments if moment.time_ms <= time_ms]:
-            if _supersedes(moments[-1], backup, time_ms):
-                point = moments[-1]
+            last, is_hidden = moments[-1], _hides_changes(backup, chain, asked_ms or time_ms)
+            if last.index >= backup.index and (last.time_ms >= backup.name.time_ms or is_hidden):
+                point = last
             break
     missing = damage if time_ms >= point.time_ms + PRECISION_MS else ""
     return RestoreTarget(history, window, index=point.index, time_ms=point.time_ms, missing=missing)
 
 
-def _supersedes(moment: TimeMark, backup: FullBackup, time_ms: int) -> bool:
-    """Is the last moment up to `time_ms` a better restore point than the full backup itself?
+def _hides_changes(backup: FullBackup, following: Sequence[ChangesName], time_ms: int) -> bool:
+    """Has a member whose clock was ahead dated the backup after the changes that follow it?
 
-    A member whose clock was ahead may have dated the backup after later changes. Its own time then
-    restores that backup, and any later time includes the changes.
+    Its own time then restores that backup, and any later time includes those changes.
     """
-    if moment.time_ms >= backup.name.time_ms:
-        return moment.index >= backup.index
-    return moment.index > backup.index and time_ms >= backup.name.time_ms + PRECISION_MS
+    is_dated_ahead = following[0].time_ms < backup.name.time_ms - _WRONG_CLOCK_MS
+    return is_dated_ahead and time_ms >= backup.name.time_ms + PRECISION_MS
 
 
 # -- a revision

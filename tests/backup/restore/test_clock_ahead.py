@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from contextlib import closing
+from contextlib import asynccontextmanager, closing
 
 import pytest
 
@@ -74,21 +74,45 @@ def test_verify_has_the_time_of_the_last_change(source, capsys):
     assert cluster["newest"] == format_time(source.moments[-1].time_ms)
 
 
-async def test_quiet_time_after_the_wrong_time_of_a_full_backup_has_the_later_changes(tmp_path):
+@asynccontextmanager
+async def backed_up_ahead(tmp_path, ahead_ms):
+    """Also the time and the revision of the full backup, which changes follow."""
     (tmp_path / "place").mkdir()
     with closing(Source(tmp_path / "source", await Folder.open(tmp_path / "place"))) as source:
         await source.copy()
         source.write(9)
         await source.send()
-        source.time_ms += AHEAD_MS
+        source.time_ms += ahead_ms
         await source.copy()
-        source.time_ms -= AHEAD_MS
+        dated_ms, revision = source.time_ms, source.store.revision
+        source.time_ms -= ahead_ms
         source.write(MOMENT_ENTRIES)
         await source.send()
-        last_change, revision = source.moments[-1], source.store.revision
-        source.time_ms += 3 * AHEAD_MS
-        source.write(MOMENT_ENTRIES)
-        await source.send()
+        yield source, dated_ms, revision
 
-        restored = await rebuilt(source, time_ms=last_change.time_ms + 2 * AHEAD_MS)
+
+async def write_much_later(source):
+    source.time_ms += 3 * AHEAD_MS
+    source.write(MOMENT_ENTRIES)
+    await source.send()
+
+
+@pytest.mark.parametrize("continues", [True, False], ids=["quiet", "after the end"])
+async def test_time_after_the_wrong_time_of_a_full_backup_has_the_later_changes(
+    tmp_path, continues
+):
+    async with backed_up_ahead(tmp_path, AHEAD_MS) as (source, dated_ms, _):
+        revision = source.store.revision
+        if continues:
+            await write_much_later(source)
+        restored = await rebuilt(source, time_ms=dated_ms + 5000, allow_missing=not continues)
         assert restored.revision == revision
+
+
+@pytest.mark.parametrize(
+    ("ahead_ms", "later_ms"), [(AHEAD_MS, 0), (40_000, 5000)], ids=["own time", "sender behind"]
+)
+async def test_full_backup_is_restored_at_its_time(tmp_path, ahead_ms, later_ms):
+    async with backed_up_ahead(tmp_path, ahead_ms) as (source, dated_ms, revision):
+        await write_much_later(source)
+        assert (await rebuilt(source, time_ms=dated_ms + later_ms)).revision == revision
