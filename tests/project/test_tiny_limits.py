@@ -12,7 +12,7 @@ import pytest
 from tests.project.sources import modules
 from tests.support.tiny_limits import DEFAULTS, STATEMENTS, TINY
 
-SPLITS_WORK = re.compile(r"(\b|_)(AT_ONCE|BATCH|CHUNK|PART|PIECE|ROWS|SLICE|STEP)(\b|_)")
+SPLITS_WORK = re.compile(r"(\b|_)(AT_ONCE|BATCH|CHUNK|PAGE_KEYS|PART|PIECE|ROWS|SLICE|STEP)(\b|_)")
 COUNTS = re.compile(r"AT_ONCE|BYTES|CHARACTERS|ENTRIES|KEYS|PAGES|ROWS")
 
 LEFT_AS_THEY_ARE = {
@@ -28,6 +28,10 @@ LEFT_AS_THEY_ARE = {
     "it is so small that the usual tests cross it": (
         "raft.aio.tls_session.PIECE_BYTES",
         "raft.transport.snapshots_out.SLOW_START_CHUNK_BYTES",
+    ),
+    "CI's import from a real kine crosses it": (
+        "kvshim.node.importing.endpoint._SECOND_PAGE_KEYS",
+        "kvshim.serving.transport.client.grpcio_client.PAGE_KEYS",
     ),
     "it splits nothing": (
         "kvshim.inspection.ui.questions.USAGE_ROWS",
