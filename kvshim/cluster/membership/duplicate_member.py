@@ -18,6 +18,7 @@ from typing import Final
 
 from kvshim.base.errors import MemberRetired
 from kvshim.cluster.membership.members import MemberRegistry
+from kvshim.config.url import parse_url
 from kvshim.logs import LogEvent, Logger
 from kvshim.store.backend.member_file import change_member, read_member
 from raft.interface import LogError
@@ -43,6 +44,8 @@ class SeenTwice:
     """Empty for this process, which does not know the address that the others see."""
     second: str
     at: float
+    members: frozenset[int]
+    """The ids that the cluster had then."""
 
 
 class RunRefused(MemberRetired):
@@ -108,10 +111,17 @@ class DuplicateMember:
             member: seen
             for member, seen in self._seen.items()
             if seen.at > max(since, connected_since.get(member, since))
+            and not self._has_joined(seen)
         }
 
+    def _has_joined(self, seen: SeenTwice) -> bool:
+        """Has the refused machine, such as a clone, since joined as a new member?"""
+        new = (member for member in self._registry.members if member.id not in seen.members)
+        return any(parse_url(url).host == seen.second for each in new for url in each.peer_urls)
+
     def _report(self, member_id: int, first: str, second: str) -> None:
-        self._seen[member_id] = SeenTwice(first, second, self._now())
+        members = frozenset(member.id for member in self._registry.members)
+        self._seen[member_id] = SeenTwice(first, second, self._now(), members)
         self._logger.error(
             LogEvent.RUNS_TWICE,
             member_id=f"{member_id:x}",
