@@ -3,6 +3,7 @@
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import dropwhile, takewhile
 
 from conformance.distributions.machines import Machine
 
@@ -68,3 +69,16 @@ def check(machine: Machine, *failing: str) -> str:
 def take_advice(machine: Machine, output: str) -> None:
     for commands in ADVICE.findall(output):
         machine.run(commands)
+
+
+def procedure(output: str, condition: str, repeated: str = "") -> list[str]:
+    """The commands of the advice that begins with these words, up to the next condition."""
+    steps = re.findall(r"(?m)^ *-> (?:\d+\. )?(.*)", output)
+    first, *later = dropwhile(lambda step: not step.startswith(condition), steps)
+    commands = []
+    for step in [first, *takewhile(lambda step: step.startswith("then "), later)]:
+        if command := re.search(r": `(.*)`$", step):
+            commands.append(command[1])
+        elif "repeat this command" in step:
+            commands.append(" ".join([repeated, *re.findall(r"--[\w-]+", step)]))
+    return commands

@@ -7,7 +7,7 @@ import shlex
 import pytest
 
 from conformance.distributions.machines import Machine
-from conformance.distributions.printed import PrintedPlan
+from conformance.distributions.printed import PrintedPlan, procedure
 from tests.support.messages import says, wording
 
 pytestmark = pytest.mark.timeout(900)
@@ -118,7 +118,7 @@ def test_members_fetch_what_is_chosen_and_what_changes(boot, tmp_path):
     health = one.run(f"{ETCDCTL} endpoint health --cluster")
     assert sorted(re.findall(r"https://([\d.]+):", health)) == [m.address for m in machines]
     for machine in machines:
-        assert machine.run("stat -c '%a %U' /etc/kvshim/*").splitlines() == ["600 kvshim"] * 3
+        assert machine.run("stat -c '%a %U' /etc/kvshim/*").splitlines() == ["600 kvshim"] * 4
         assert "ETCD_ADVERTISE_CLIENT_URLS" not in settings(machine)
         places = f"/var/lib/kvshim {SHARE} /run/lab/shared/*-kvshim.log"
         machine.run(f"! grep -rlE -D skip '{key}|-secret' {places}")
@@ -156,7 +156,7 @@ def test_bucket_needs_a_key_and_is_restored_on_new_machines(boot):
     [restore] = re.findall("`(kvshim restore .*)`", refusal)
     said = run(two, f"{variables} {restore}")
     run(two, f"{variables} {printed('setup', said)[0]}")
-    run(three, printed("join", said)[0])
+    join(two, three)
     join(two, one)  # it has a certificate of the old cluster
     for machine in (one, two, three):
         assert machine.run(f"{ETCDCTL} get key --print-value-only") == "kept\n"
@@ -192,14 +192,54 @@ def test_machine_that_was_set_up_by_mistake_is_told_how_to_join(boot):
     [line] = printed("join", one.run("kvshim add-node"))
     refusal = run(two, line, code=1)
     assert says(refusal, wording("setup.own_cluster"))
-    for command in re.findall("`(.+?)`", refusal):
-        run(two, command)
-    assert run(two, line).splitlines()[-1].startswith("OK:")
+    outputs = [run(two, command) for command in procedure(refusal, "if nothing needs", line)]
+    assert outputs[-1].splitlines()[-1].startswith("OK:")
 
     one.run("mkdir /var/nas; mount -t tmpfs tmpfs /var/nas")
     two.run("mkdir /var/nas")
     said = run(one, "kvshim setup --backup-to /var/nas --no-encryption; true")
     assert says(run(two, printed("setup", said)[0], code=1), wording("setup.not_mounted"))
+
+
+@nightly
+def test_member_that_joins_its_restored_cluster_keeps_its_name_and_keys(boot, tmp_path):
+    tmp_path.chmod(0o755)
+    old, new = boot(2)
+    for machine in (old, new):
+        machine.write("/root/backup.key", "a passphrase of my own\n")
+    run(old, f"{SETUP} --name=kept --backup-to {SHARE} --backup-key-file backup.key")
+    [key] = keys_in(at_terminal(old, "kvshim setup --new-key", "yes"))
+    old.run("systemctl stop kvshim")
+    new.write("/root/backup.key", f"{key}\na passphrase of my own\n")
+    said = run(
+        new, f"kvshim restore --from {SHARE} --key-file backup.key --data-dir /var/lib/kvshim"
+    )
+    run(new, f"{printed('setup', said)[0]} --name=restored")
+    [line] = printed("join", new.run("kvshim add-node"))
+
+    for command in procedure(run(old, line, code=1), "if the other one was restored", line):
+        run(old, command)
+
+    assert settings(old)["ETCD_NAME"] == "kept"
+    assert keys_in(old.run(f"cat {KEYS}")) == [key]
+
+
+@nightly
+def test_reinstalled_k3s_keeps_its_new_cluster_by_a_migration(boot):
+    [machine] = boot(1)
+    run(machine, SETUP)
+    machine.run("rm -r /etc/rancher/k3s")  # as its uninstaller does
+    machine.install_k3s()
+    machine.wait_ready()
+    machine.kubectl("create configmap newer")
+    assert "[own-store]" in run(machine, "kvshim status")
+
+    for command in procedure(run(machine, "kvshim setup", code=1), "if you want the one that"):
+        run(machine, command)
+    PrintedPlan([machine]).move()
+
+    assert "newer" in machine.config_maps()
+    assert run(machine, "kvshim setup").splitlines()[-1].startswith("OK:")
 
 
 @nightly

@@ -85,6 +85,10 @@ class Node:
         """Start a script as root, and do not wait for it. It ends with the node at the latest."""
         return subprocess.Popen([*self._enter(), script], **options, start_new_session=True)
 
+    def in_network(self, *command: str) -> None:
+        """Run a program of the host in this machine's network namespace."""
+        host.run("nsenter", f"--target={self._running()}", "--net", *command)
+
     def succeeds(self, script: str) -> bool:
         return self._execute(script, 60, None)[0] == 0
 

@@ -47,16 +47,29 @@ class Session:
             raise CommandFailed(self.node.name, command, code, output)
         return output
 
+    def run_beside(
+        self, command: str, when: Callable[[], object], act: Callable[[], object]
+    ) -> str:
+        """Run a command, which must succeed after something has happened meanwhile."""
+        code, output = self._act_during(command, when, act)
+        assert code == 0, output
+        return output
+
     def interrupt(self, command: str, when: Callable[[], object], how: Callable[[], object]) -> str:
         """Run a command, which must not get to its end. Returns the output."""
-        self._begin(command)
-        self._wait(until=when)
-        assert not self._has_ended(), f"it has ended before it was interrupted:\n{self.shown}"
-        how()
-        wait_until(self._has_ended, COMMAND_SECONDS_MAX, lambda: self.shown)
-        code, output = self._finish(command)
+        code, output = self._act_during(command, when, how)
         assert code != 0, output
         return output
+
+    def _act_during(
+        self, command: str, when: Callable[[], object], act: Callable[[], object]
+    ) -> tuple[int, str]:
+        self._begin(command)
+        self._wait(until=when)
+        assert not self._has_ended(), f"it has ended too early:\n{self.shown}"
+        act()
+        wait_until(self._has_ended, COMMAND_SECONDS_MAX, lambda: self.shown)
+        return self._finish(command)
 
     def press(self, keys: str) -> None:
         os.write(self._process.stdin.fileno(), keys.encode())

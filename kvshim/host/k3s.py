@@ -43,7 +43,7 @@ class K3sSettings(DistributionSettings):
     name = "K3s"
     page = "docs/k3s.md"
     unit = "k3s"
-    to_keep = "K3s's token, /var/lib/rancher/k3s/server/token"
+    to_keep = "K3s's token, /var/lib/rancher/k3s/server/token, and its version and settings"
     identity = "token"
     reset = "k3s-uninstall.sh"
     prefix_setting = "etcd-prefix in kube-apiserver-arg"

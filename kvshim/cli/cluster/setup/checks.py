@@ -48,7 +48,10 @@ def wait_for_data(config: Config) -> NodeStatus:
         for cause in as_printed(status.health.causes):
             if cause.code in _BLOCKED_CONNECTIONS and cause.code not in said:
                 said.add(cause.code)
-                say(f"Warning: {cause.text}", *(STEP_PREFIX + line for line in cause.advice_lines))
+                say(
+                    f"Warning: {cause.text_with_code}",
+                    *(STEP_PREFIX + line for line in cause.advice_lines),
+                )
         return has_data(status)
 
     status = _wait(config, has_data, SETTLE_SECONDS_MAX)

@@ -51,7 +51,9 @@ def bypassed(host: Host) -> KvshimError:
     keep_ours = [*_reset(host), Step("connect it again", as_root("kvshim setup")), install]
     migrate = Step("print the steps that move its data to kvshim", as_root("kvshim migrate plan"))
     steps = [
-        *under("if you want the cluster that kvshim holds", keep_ours),
+        *under(
+            f"if you want the cluster that kvshim holds, and have its {found.identity}", keep_ours
+        ),
         *under(
             f"if you want the one that {found.name} has now",
             [*_leave(host), *_set_aside(host), migrate],
