@@ -220,6 +220,7 @@ class StatusCode(StrEnum):
         CodeRule(_WARNING, traits=(Trait.IMPAIRS,), hides=_FAILED_CONNECTIONS),
     )
     LINK_SLOW = "link-slow", CodeRule(_INFO, hides=_FAILED_CONNECTIONS)
+    PEER_UNREACHABLE = "peer-unreachable", CodeRule(_WARNING, hides=("one-way",))
     PEER_DNS = "peer-dns", CodeRule(_WARNING, hides=("one-way",))
     ADDRESS_GONE = "address-gone", CodeRule(_WARNING, covers=("one-way", *_UNREACHABLE))
     ONE_WAY = "one-way", CodeRule(_WARNING, hides_on_member=_ABSENT, covers=_UNREACHABLE)
@@ -289,7 +290,6 @@ class StatusCode(StrEnum):
         CodeRule(_CRITICAL, traits=(Trait.EXPLAINS_FAILURES,)),
     )
     WRITER_REFUSES = "writer-refuses", CodeRule(_CRITICAL, traits=(Trait.EXPLAINS_FAILURES,))
-    PEER_UNREACHABLE = "peer-unreachable", CodeRule(_WARNING)
     ONE_FRONT_END = "one-front-end", CodeRule(_INFO)
 
     # Only with --endpoints

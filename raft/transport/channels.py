@@ -66,6 +66,8 @@ class Channel:
         self.connected_at = 0.0
         self.failure = ""
         """Why there is no connection: how the last one ended, or the last attempt."""
+        self.failing_since: float | None = None
+        """When the first attempt since the last connection failed (loop time)."""
         self.recovered_into = 0
         """The new cluster that the member was recovered into; 0 once it is a member again."""
 
@@ -141,13 +143,15 @@ class Channel:
             connection, hello = await self._dialler.open(self._url, self._member, self._purpose)
         except (OSError, LogError) as error:
             self.failure = with_url(self._url, describe(error))
+            if self.failing_since is None:
+                self.failing_since = asyncio.get_running_loop().time()
             if isinstance(error, TimeoutError):
                 self.suspect.set()
             if isinstance(error, Recovered):
                 self.recovered_into = error.cluster_id
             self._hooks.unreachable(self._member, self._url, describe(error))
             return False
-        self._connection = connection
+        self._connection, self.failing_since = connection, None
         self.format_version = hello.format_version
         self.recovered_into = 0
         self._is_reported = False

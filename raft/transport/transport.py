@@ -56,6 +56,7 @@ class PeerStatus:
     is what the member's binary announced on the last connection; 0 before the first.
     `recovered_into` is the id of a new cluster that the member was recovered into without this one;
     0 for none. `fault` says what holds up entries on their way to a member that answers.
+    `failing_since` is since when all attempts to connect for urgent messages have failed.
     """
 
     connected_since: float | None
@@ -65,6 +66,7 @@ class PeerStatus:
     format_version: int
     recovered_into: int = 0
     fault: LinkFault | None = None
+    failing_since: float | None = None
 
     @property
     def connected(self) -> bool:
@@ -296,6 +298,7 @@ class PeerTransport:
                 format_version=min(channels.urgent.format_version, channels.bulk.format_version),
                 recovered_into=channels.recovered_into,
                 fault=channels.fault,
+                failing_since=channels.urgent.failing_since,
             )
             for member, channels in self._peers.items()
         }

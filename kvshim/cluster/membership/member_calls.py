@@ -266,7 +266,9 @@ DISK_TIMES: Final = MemberCall("disk-times", NOTHING, _protobuf(member_pb2.DiskT
 """The disk latency of the called member."""
 
 LINK_FAULTS: Final = MemberCall("link-faults", NOTHING, JSON)
-"""The `LinkFault` of each faulty link from the called member, by the receiver's id in hex."""
+"""The `LinkFault` of each faulty link from the called member, by the receiver's id in hex.
+
+Since 0.8.0 it also has the keys `DOWN` and `STEADY` of `operator.link_causes`."""
 
 CLOCK: Final = MemberCall("clock", NOTHING, NUMBER)
 """The wall clock of the called member, in Unix seconds."""

@@ -1,14 +1,25 @@
-"""The diagnosis of slow links, of links that pass only small packets, and of DNS. Pure."""
+"""The diagnosis of links that are down, slow or pass only small packets, and of DNS. Pure."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+from itertools import permutations
+from typing import Any, Final
 
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import LINK_CODES, StatusCode
 from raft.transport.link_probe import LinkFault
+
+DOWN_SECONDS: Final = 30.0
+"""Longer than members take to connect after a start, or after the network has returned."""
+
+DOWN: Final = "down"
+"""In a member's answer: why it has failed to connect for that long, by the other's id in hex."""
+STEADY: Final = "steady"
+"""In the leader's answer: the ids, in hex, to which it has been connected for that long."""
+
+_OF_NAMES: Final = (LinkFault.NO_NAME_SERVER, LinkFault.WRONG_NAME)
 
 _GUESS_THAT_IT_IS_DOWN: Final = (
     StatusCode.NO_QUORUM,
@@ -47,6 +58,29 @@ def link_causes(
                     f"lower the MTU of the network interface or VPN of {name}, for example to 1280"
                 )
                 yield StatusCode.LINK_LOSES_LARGE_PACKETS.cause(text, advice, follower)
+
+
+def follower_causes(
+    answers: Mapping[int, Mapping[str, Any]], voters: Mapping[int, str], leader_id: int
+) -> Iterator[Cause]:
+    """The links that are down between voters which the leader reaches, unless a fault says why.
+
+    Every member keeps dialling all others. One that does not answer, or is older, proves nothing.
+    """
+    steady = [m for m in voters if f"{m:x}" in answers.get(leader_id, {}).get(STEADY, ())]
+    named: set[frozenset[int]] = set()
+    for a, b in permutations(sorted(steady, key=voters.__getitem__), 2):
+        faults = {answers.get(here, {}).get(f"{to:x}") for here, to in ((a, b), (b, a))}
+        failure = answers.get(a, {}).get(DOWN, {}).get(f"{b:x}")
+        if failure and {a, b} not in named and faults <= {None, *_OF_NAMES}:
+            named.add(frozenset((a, b)))
+            ends = " and ".join(sorted((voters[a], voters[b])))
+            yield StatusCode.PEER_UNREACHABLE.cause(
+                f"{voters[a]} cannot connect to {voters[b]} ({failure}), so neither can lead the"
+                " other if the leader fails",
+                f"allow connections in both directions between the peer addresses of {ends}: check"
+                " the firewalls, and the routes of any VPN",
+            )
 
 
 def _name_causes(

@@ -92,7 +92,8 @@ def with_diagnosis(
         ),
     )
     # A faulty link between two followers takes one of them out once the other leads.
-    if between := sum(c.code in FAULTY_LINK_CODES and not c.member_id for c in reported):
+    faulty = (*FAULTY_LINK_CODES, StatusCode.PEER_UNREACHABLE)
+    if between := sum(c.code in faulty and not c.member_id for c in reported):
         facts = replace(facts, tolerated_max=max(0, facts.failures_tolerated - between))
     found = diagnose(facts, reported)
     quorum = _quorum(facts, reported)

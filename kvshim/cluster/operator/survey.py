@@ -19,7 +19,13 @@ from kvshim.cluster.membership.member_calls import CLOCK, DISK_TIMES, LINK_FAULT
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.operator.clock_causes import ClockFacts, ca_causes, clock_causes
 from kvshim.cluster.operator.cluster_facts import DiskFacts
-from kvshim.cluster.operator.link_causes import link_causes
+from kvshim.cluster.operator.link_causes import (
+    DOWN,
+    DOWN_SECONDS,
+    STEADY,
+    follower_causes,
+    link_causes,
+)
 from kvshim.pb.kvshim.member_pb2 import DiskTimes
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.files import Pki
@@ -101,8 +107,11 @@ class ClusterSurvey:
         """The faults of links, which only their ends notice; version 0.3 reports none."""
         transport = self._peers.transport
         asked = transport.status().keys() & transport.link_times.members()
-        own_id = self._context.registry.own_id
-        answers = await self._gather({own_id, *asked}, LINK_FAULTS, self._link_faults)
+        registry = self._context.registry
+        voters = {m.id: name_or_id(m.name, m.id) for m in registry.members if not m.learner}
+        is_spare = registry.own is not None and registry.own.spare  # which has no links
+        members = {registry.own_id, *(voters if is_spare else asked)}
+        answers = await self._gather(members, LINK_FAULTS, self._link_faults)
         names = self.names()
         found = [
             (sender, to, fault)
@@ -111,7 +120,11 @@ class ClusterSurvey:
             for fault in LinkFault
             if faults.get(f"{to:x}") == fault
         ]
-        return list(link_causes(found, names, self._peers.leader_id()))
+        by_sender, leader_id = {m: faults for m, _, faults in answers}, self._peers.leader_id()
+        return [
+            *link_causes(found, names, leader_id),
+            *follower_causes(by_sender, voters, leader_id),
+        ]
 
     async def _gather(
         self,
@@ -133,7 +146,21 @@ class ClusterSurvey:
 
     def _link_faults(self) -> Mapping[str, object]:
         links = self._peers.transport.status().items()
-        return {f"{member:x}": link.fault for member, link in links if link.fault}
+        long_ago = asyncio.get_running_loop().time() - DOWN_SECONDS
+        found: dict[str, object] = {
+            f"{member:x}": link.fault for member, link in links if link.fault
+        }
+        if down := {
+            f"{member:x}": str(link.failure)
+            for member, link in links
+            if link.failing_since is not None and link.failing_since <= long_ago
+            if link.fault is not LinkFault.LOSES_LARGE_PACKETS  # the answer must stay small
+        }:
+            found[DOWN] = down
+        if self._context.leadership.leads:
+            connected = self._peers.connections().since.items()
+            found[STEADY] = [f"{member:x}" for member, since in connected if since <= long_ago]
+        return found
 
     def _ca_causes(self) -> list[Cause]:
         pki = Pki.of(self._context.data_dir)
