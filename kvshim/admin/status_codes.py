@@ -257,6 +257,9 @@ class StatusCode(StrEnum):
     SHORTAGE = "shortage", CodeRule(_WARNING)
     NO_DATA = "no-data", CodeRule(_INFO)
 
+    # Kubernetes
+    KUBERNETES_DOWN = "kubernetes-down", CodeRule(_WARNING)
+
     # Backups and notifications
     BACKUP_FAILING = "backup-failing", CodeRule(_WARNING)
     BACKUP_BEHIND = "backup-behind", CodeRule(_WARNING)

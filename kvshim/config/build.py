@@ -122,6 +122,7 @@ def build(settings: Settings, notices: list[SettingWarning]) -> Config:
         corrupt_check_time_s=max(0.0, settings.seconds("corrupt-check-time")),
         self_repair=settings.flag("self-repair"),
         setup_for=SetupFor(settings.text("setup-for")),
+        kubernetes_down_after_s=settings.seconds("kubernetes-down-after"),
         watch_progress_notify_interval_s=_progress_interval(settings, notices),
         warning_apply_duration_s=settings.seconds("warning-apply-duration"),
         warning_unary_request_duration_s=settings.seconds("warning-unary-request-duration") or 0.3,

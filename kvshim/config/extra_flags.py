@@ -280,6 +280,15 @@ EXTRAS: tuple[Flag, ...] = (
     ),
     Flag(
         Section.KVSHIM,
+        "kubernetes-down-after",
+        Kind.DURATION,
+        "10m0s",
+        Disposition.SUPPORTED,
+        Passing.CLUSTER,
+        "With --setup-for: warn once Kubernetes has stopped writing for this long. 0 turns it off.",
+    ),
+    Flag(
+        Section.KVSHIM,
         "scrub-interval",
         Kind.DURATION,
         "24h",

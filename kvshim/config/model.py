@@ -304,6 +304,8 @@ class Config:
     """0 selects an interval automatically, so that the check costs little."""
     self_repair: bool
     setup_for: SetupFor
+    kubernetes_down_after_s: float
+    """0 or less turns the warning off."""
 
     watch_progress_notify_interval_s: float
     warning_apply_duration_s: float

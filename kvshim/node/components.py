@@ -45,6 +45,7 @@ from kvshim.cluster.membership.timing import (
 from kvshim.cluster.operator.admin_socket import AdminServer
 from kvshim.cluster.operator.client_expiry import ClientExpiry
 from kvshim.cluster.operator.component import Operator
+from kvshim.cluster.operator.kubernetes_watch import KubernetesWatch
 from kvshim.cluster.operator.pair_watch import PairWatch
 from kvshim.cluster.operator.refusal_causes import refusal_causes
 from kvshim.cluster.operator.self_check import SelfCheck
@@ -536,6 +537,7 @@ def _assemble(core: _Core, handler: _Later[CorruptionHandler]) -> Components:
         partial(core.reports.failed_snapshots.causes, context, peers),
         core.own_log.peer_causes,
         client_expiry,
+        KubernetesWatch(context, lambda: later_operator.get().status.admin(periodic)),
         context.served.refusals,
         partial(refusal_causes, context.served.refusals, *member, context.data_dir),
         notifications,

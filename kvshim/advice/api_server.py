@@ -1,0 +1,46 @@
+"""Advice about Kubernetes' control plane, on machines that `kvshim setup` has made. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from kvshim.base.advice import Step
+from kvshim.base.text import shell
+from kvshim.config import SetupFor
+
+
+@dataclass(frozen=True, slots=True)
+class ControlPlane:
+    """What runs a distribution's API server."""
+
+    name: str
+    unit: str
+
+
+CONTROL_PLANES: Final = {
+    SetupFor.K3S: ControlPlane("K3s", "k3s"),
+    SetupFor.K0S: ControlPlane("k0s", "k0scontroller"),
+    SetupFor.MICROK8S: ControlPlane("MicroK8s", "snap.microk8s.daemon-kubelite"),
+    SetupFor.KUBEADM: ControlPlane("the API server's static pod", "kubelet"),
+}
+
+
+def bring_back_kubernetes(kind: SetupFor) -> list[Step]:
+    """For a cluster that Kubernetes has stopped writing to."""
+    plane = CONTROL_PLANES[kind]
+    return [
+        Step(
+            f"on each machine, check that {plane.name} runs and uses kvshim, and read the log",
+            shell("journalctl", "-u", plane.unit, "-n", "50"),
+        ),
+        Step(
+            "ignore this, or end the warning by restarting kvshim on one member at a time",
+            condition="if you have stopped it on purpose",
+        ),
+        Step(
+            "turn this warning off, on one member at a time",
+            "kvshim setup --kubernetes-down-after=0",
+            condition="if you often stop it",
+        ),
+    ]
