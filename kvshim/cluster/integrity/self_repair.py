@@ -187,7 +187,9 @@ class SelfRepair:
         is_needed = self.finding or self._is_unfinished or self._context.alarms.own_corrupt
         if self._found.is_set() or not is_needed:
             self._found.clear()
-            self._due, self._pause_seconds, self.problem = 0.0, 0.0, ""
+            self._due = self._pause_seconds = 0.0
+            if not self.has_failed:
+                self.problem = ""
         if not is_needed:
             self._is_checked = True
         began = self._loop.time()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from unittest.mock import AsyncMock, MagicMock, Mock
 
@@ -143,6 +144,24 @@ async def test_member_raises_the_alarm_once_its_log_answers(
     check.return_value = ""
     await node.repair.step()
     assert not node.repair.finding
+
+
+async def test_reason_of_a_failed_repair_stays_during_the_next_attempt(
+    tmp_path: Path, check: AsyncMock
+) -> None:
+    begin_repair(tmp_path, Part.STORE, "a bad page")
+    check.return_value = "a bad page"
+    node, reasons = Node(tmp_path), []
+
+    def fail(_reason: str, **_options: bool) -> None:
+        reasons.append(node.repair.problem)
+        raise RepairError("no space")
+
+    node.replace.side_effect = fail
+    for _ in range(2):
+        await node.repair.step()
+        await asyncio.sleep(0)  # in which the finding wakes the repair
+    assert reasons == ["", "no space"]
 
 
 def unrepairable(data_dir: Path, check: AsyncMock) -> Node:
