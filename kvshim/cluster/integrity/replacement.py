@@ -26,6 +26,7 @@ from kvshim.advice.machine import Machine
 from kvshim.base.advice import Needs, Step, under
 from kvshim.base.component import Job
 from kvshim.base.errors import CorruptCluster, CorruptStore
+from kvshim.base.text import name_or_id
 from kvshim.cluster.integrity.copy_sources import CopySources
 from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
 from kvshim.cluster.integrity.divergence import Divergence
@@ -42,6 +43,7 @@ from kvshim.cluster.integrity.store_survey import StoreSurvey
 from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.member_calls import REPAIR
 from kvshim.cluster.membership.peers import Peers
+from kvshim.cluster.membership.reconfiguration import keeps_majority
 from kvshim.store.apply.machine import ApplyMachine
 from kvshim.store.salvage.report import BelowGrade
 from raft.raft_log import RaftLog
@@ -66,7 +68,7 @@ class StoreReplacement(CorruptionHandler):
         log: RaftLog,
         sources: CopySources,
     ) -> None:
-        self._context = context
+        self._context, self._peers = context, peers
         self._machine, self._sources = machine, sources
         self._sharing = StoreSharing(context, peers, machine, log, self)
         self._resync = Resync(context, machine, sources)
@@ -206,11 +208,24 @@ class StoreReplacement(CorruptionHandler):
             return [Step("replace it anyway", command, machine, needs=Needs.RUNNING_NODE)]
         if self._self_repair.state is RepairState.SHARED:
             return self._merge.advice()
-        retry = [
-            Step("fix that, and kvshim tries again"),
-            *under("if that is not possible", find_newest_data(machine)),
-        ]
+        fix = Step("fix that, and kvshim tries again")
+        if self.is_withdrawn and (absent := self._voters_needed_first()):
+            keep = (
+                f"keep {name} running until {absent} is back or replaced, since the quorum needs"
+                " its vote"
+            )
+            return [fix, Step(keep)]
+        retry = [fix, *under("if that is not possible", find_newest_data(machine))]
         return [*retry, *self._give_up(machine)] if self._context.registry.is_sole_voter else retry
+
+    def _voters_needed_first(self) -> str:
+        """The unreachable voters, if the cluster has a quorum only with this member."""
+        registry, reached = self._context.registry, self._peers.reached()
+        voters = [member for member in registry.members if not member.learner]
+        ids = [member.id for member in voters]
+        if keeps_majority(ids, reached) and not keeps_majority(ids, reached - {registry.own_id}):
+            return " or ".join(name_or_id(m.name, m.id) for m in voters if m.id not in reached)
+        return ""
 
     def jobs(self) -> Sequence[Job]:
         return self._self_repair.run(), clear_removed_alarms(self._context)

@@ -34,6 +34,7 @@ from tests.system.cluster.repairs import (
     lines,
     put,
     wait_withdrawn,
+    writable,
 )
 from tests.system.cluster.roles import NodeMaker, first, node  # noqa: F401 - a fixture
 from tests.system.real_cuts.disk import LoopDisk, why_unavailable
@@ -104,6 +105,32 @@ def test_client_with_all_endpoints_avoids_the_member_which_still_votes(form):
     assert cluster.wait_leader() is other
     put(other.target, b"with", b"the damaged member's vote")
     assert not alarms(cluster)
+
+
+def damage_in_status(member):
+    (cause,) = (c for c in ask_node(member.data_dir).health.causes if c.code == "store-damaged")
+    return cause
+
+
+def test_advice_stops_a_withdrawn_member_only_while_the_quorum_can_do_without_it(form):
+    cluster = with_victim(form(3))
+    damaged, other = cluster.followers()
+    block_repairs(damaged)
+    damage_and_notice(damaged)
+    wait_withdrawn(damaged)
+
+    def advises_stop():
+        return says(damage_in_status(damaged).advice, wording("runners.stop_node"))
+
+    other.stop()
+    wait_until(lambda: not advises_stop(), 20, lambda: damage_in_status(damaged).advice)
+    keep = wording("repair.keep_voting", name=damaged.name, absent=other.name)
+    assert says(damage_in_status(cluster.wait_leader()).advice, keep)
+
+    cluster.restart(other)  # as advised
+    wait_until(advises_stop, SECONDS_MAX, damaged.tail)
+    damaged.stop()
+    wait_until(lambda: writable(cluster), SECONDS_MAX, cluster.log_tails)
 
 
 @nightly
