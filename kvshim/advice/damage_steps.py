@@ -7,6 +7,7 @@ from typing import Final
 
 from kvshim.advice.machine import Machine
 from kvshim.base.advice import Needs, Step, under
+from kvshim.base.text import format_size
 
 DAMAGED_ROWS: Final = "old revisions, and any damaged keys, which the command lists before it asks"
 
@@ -31,6 +32,16 @@ def find_newest_data(machine: Machine) -> list[Step]:
     text = "find the newest data, and follow the advice that this prints"
     compare = Step(text, machine.kvshim("recover"), machine, needs=Needs.STOPPED_NODE)
     return [machine.stop(), compare]
+
+
+def make_room_for_copy(machine: Machine, store_bytes: int) -> list[Step]:
+    """One step, and then its alternative. A join would keep the old files on the same disk."""
+    size = format_size(store_bytes)
+    free = f"free up space for a second store of {size} on that disk, and kvshim tries again"
+    move = "move all files of the data directory to a larger disk, and mount that at the same path"
+    if machine.pod:
+        return [Step(free), Step("enlarge the pod's volume", machine=machine)]
+    return [Step(free), machine.stop(), Step(move, machine=machine), machine.start()]
 
 
 def start_empty(machine: Machine) -> list[Step]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -20,6 +21,7 @@ from kvshim.advice.damage_steps import (
     GIVE_UP_VALUE,
     find_newest_data,
     give_up_history,
+    make_room_for_copy,
 )
 from kvshim.advice.detection import own_machine
 from kvshim.advice.machine import Machine
@@ -208,15 +210,24 @@ class StoreReplacement(CorruptionHandler):
             return [Step("replace it anyway", command, machine, needs=Needs.RUNNING_NODE)]
         if self._self_repair.state is RepairState.SHARED:
             return self._merge.advice()
-        fix = Step("fix that, and kvshim tries again")
+        fix, otherwise = Step("fix that, and kvshim tries again"), find_newest_data(machine)
+        if self.is_withdrawn and (store_bytes := self._unfitting_bytes()):
+            fix, *otherwise = make_room_for_copy(machine, store_bytes)
         if self.is_withdrawn and (absent := self._voters_needed_first()):
             keep = (
                 f"keep {name} running until {absent} is back or replaced, since the quorum needs"
                 " its vote"
             )
             return [fix, Step(keep)]
-        retry = [fix, *under("if that is not possible", find_newest_data(machine))]
+        retry = [fix, *under("if that is not possible", otherwise)]
         return [*retry, *self._give_up(machine)] if self._context.registry.is_sole_voter else retry
+
+    def _unfitting_bytes(self) -> int:
+        """The size of the store, if the disk has no room for a second one; otherwise 0."""
+        size = self._context.store.backend.bytes_in_use
+        with suppress(OSError):
+            return size if self._context.disk_usage().free < size else 0
+        return 0
 
     def _voters_needed_first(self) -> str:
         """The unreachable voters, if the cluster has a quorum only with this member."""

@@ -18,6 +18,7 @@ from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import ETCDCTL
 from tests.support.messages import says, wording
+from tests.support.terminal import commands_in
 from tests.support.waiting import wait_until
 from tests.system.cluster import roles
 from tests.system.cluster.clients import client
@@ -229,7 +230,8 @@ def test_another_member_takes_over_the_backups(form, tmp_path: Path):
 
 
 @nightly
-def test_member_without_space_for_a_copy_withdraws_at_once(form, tmp_path: Path):
+@pytest.mark.parametrize("cure", ["free space", "larger disk"])
+def test_member_without_space_for_a_copy_withdraws_at_once(form, tmp_path: Path, cure):
     if reason := why_unavailable("ext4"):
         pytest.skip(reason)
     with closing(LoopDisk(tmp_path / "small", "ext4")) as disk:
@@ -246,10 +248,21 @@ def test_member_without_space_for_a_copy_withdraws_at_once(form, tmp_path: Path)
             damage_and_notice(member)
             wait_until(lambda: lines(member, LogEvent.RESYNC_FAILED), IDLE_SECONDS_MAX, member.tail)
             wait_withdrawn(member)
-            causes = ask_node(member.data_dir).health.causes
-            assert any(says(cause.text, wording("snapshot.no_space")) for cause in causes)
+            cause = damage_in_status(member)
+            assert says(cause.text, wording("snapshot.no_space"))
+            assert not commands_in(cause.advice)  # `recover` leads to a join on the same disk
+            free, stop, move, _ = cause.steps
+            assert says(free, wording("repair.free_space"))
+            assert says(stop, wording("runners.stop_node"))
+            assert says(move, wording("repair.larger_disk"))
 
-            filler.unlink()
+            if cure == "free space":
+                filler.unlink()
+            else:
+                member.stop()
+                member.data_dir.unlink()
+                subprocess.run(["mv", disk.root / "data", member.data_dir], check=True)
+                cluster.restart(member)
             wait_serves(member)
         finally:
             member.kill()
