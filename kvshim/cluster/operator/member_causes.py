@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from kvshim.admin.status import Cause, Severity
+from kvshim.admin.status import Cause, MemberView, Severity
 from kvshim.admin.status_codes import StatusCode, Trait, codes_with
 from kvshim.advice.damage_steps import find_newest_data
 from kvshim.advice.etcd_steps import stop_others
@@ -145,6 +145,19 @@ def not_reported(member: str, member_id: int, severity: Severity) -> Cause:
     text = f"{name} did not answer this member, so its problems are unknown"
     advice = f"run `kvshim status` on {name}, and check its log"
     return StatusCode.NOT_REPORTED.cause(text, advice, member_id, severity=severity)
+
+
+def with_serving_members(
+    causes: Iterable[Cause], withdrawn_id: int, have_written: Iterable[MemberView]
+) -> list[Cause]:
+    """A withdrawn member's own status is critical, so its cause says who serves in its place."""
+    names = ", ".join(sorted(view.name for view in have_written if not view.alarms))
+    return [
+        replace(cause, text=f"{cause.text}; the cluster serves reads and writes through {names}")
+        if names and (cause.code, cause.member_id) == (StatusCode.STORE_DAMAGED, withdrawn_id)
+        else cause
+        for cause in causes
+    ]
 
 
 def as_warnings(causes: Iterable[Cause]) -> list[Cause]:

@@ -57,6 +57,7 @@ from kvshim.cluster.operator.member_causes import (
     not_reported,
     not_storing,
     refuses_leader,
+    with_serving_members,
 )
 from kvshim.cluster.operator.pair_watch import REUSE_SECONDS, PairWatch
 from kvshim.cluster.operator.settings_counters import SettingsCounter, members_behind
@@ -217,6 +218,8 @@ class ClusterStatus:
             failing |= {m for m, a in answers.items() if _is_impaired_front_end(a)}
         if is_withdrawn := self._context.proposals.is_withdrawn():
             failing.add(here.member_id)
+            serving = [a.view for a in answers.values() if a.writes and not _fails(a)]
+            reported = with_serving_members(reported, here.member_id, serving)
         status = with_diagnosis(
             self._node_status(view),
             reads=probe.reads,

@@ -86,6 +86,8 @@ def test_leader_withdraws_and_serves_again_once_it_is_repaired(form, transport):
     assert any(says(cause.text, wording("repair.withdrawn")) for cause in status.health.causes)
     own = ask_node(damaged.data_dir)
     assert (own.health.can_read, own.view.quorum.failures_tolerated) == (False, 0)
+    others = ", ".join(sorted(member.name for member in cluster.members if member is not damaged))
+    assert says(damage_in_status(damaged).text, wording("repair.others_serve", names=others))
 
     obstacle.rmdir()
     wait_serves(damaged)
