@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import Final
 
 from kvshim.admin.status import Cause, Health, Severity
-from kvshim.admin.status_codes import Trait, has_trait
+from kvshim.admin.status_codes import StatusCode, Trait, has_trait
 from kvshim.base.manual import reading_notes
 from kvshim.base.text import printable
 from kvshim.store.backend.repairs import REBUILT
@@ -22,6 +22,8 @@ _AFTER_A_REBUILD: Final = (
     "turn on backups with --backup-to, since the next damage may cost keys, and check that "
     "machine's disk"
 )
+
+_MEMBER_IS_OUT: Final = (StatusCode.STORE_DAMAGED, StatusCode.DISK_HANGS, StatusCode.NOT_REACHED)
 
 _EXCEPTION: Final = re.compile(r"(Error(?=\()|Exception(?=\()|unexpectedly(?=:)).*", re.DOTALL)
 """The details of an unexpected error, which may quote a stored key or value."""
@@ -118,8 +120,10 @@ def retry_message(sender: str) -> Message:
     return Message(f"kvshim {Occasion.TEST}: notifications work again", body, "info")
 
 
-def action_of(health: Health) -> str:
-    """What a running member does in this state."""
+def action_of(health: Health, problems: Collection[Cause]) -> str:
+    """What a running member does in this state. "It" must not seem to be a member that is out."""
+    if health.can_write and any(cause.code in _MEMBER_IS_OUT for cause in problems):
+        return "the cluster keeps working with its other members"
     if health.can_write:
         return "it is serving reads and writes"
     if health.can_read:

@@ -31,6 +31,7 @@ from kvshim.notifications.delivery import HEARTBEAT, Recipients, recipients_of, 
 from kvshim.notifications.ledger import Ledger
 from kvshim.notifications.ledger_file import load_ledger, save_ledger
 from kvshim.notifications.messages import (
+    Occasion,
     action_of,
     compose,
     retry_message,
@@ -161,7 +162,8 @@ class ClusterNotifier:
                 notice = next(self._schedule.due(time.time(), repairs), None)
                 if not may_send or notice is None:
                     break
-                action = action_of(self._health)
+                has_ended = notice.event is Occasion.RESOLVED
+                action = action_of(self._health, () if has_ended else notice.causes)
                 message = compose(
                     notice.event, notice.causes, action, self._signature(), notice.repairs
                 )
