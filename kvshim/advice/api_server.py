@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from kvshim.advice.machine import Machine
 from kvshim.base.advice import Step
 from kvshim.base.text import shell
 from kvshim.config import SetupFor
@@ -16,14 +17,34 @@ class ControlPlane:
 
     name: str
     unit: str
+    stop: str = "systemctl stop {unit}"
+    start: str = "systemctl start {unit}"
 
 
 CONTROL_PLANES: Final = {
     SetupFor.K3S: ControlPlane("K3s", "k3s"),
     SetupFor.K0S: ControlPlane("k0s", "k0scontroller"),
     SetupFor.MICROK8S: ControlPlane("MicroK8s", "snap.microk8s.daemon-kubelite"),
-    SetupFor.KUBEADM: ControlPlane("the API server's static pod", "kubelet"),
+    SetupFor.KUBEADM: ControlPlane(
+        "the static pod kube-apiserver",
+        "kubelet",
+        "mv /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/",
+        "mv /etc/kubernetes/kube-apiserver.yaml /etc/kubernetes/manifests/",
+    ),
 }
+
+
+def stop_api_server(kind: SetupFor, member: str) -> list[Step]:
+    """For a member that serves no clients while others do. Kubelets leave only a closed port."""
+    if (plane := CONTROL_PLANES.get(kind)) is None:
+        return []
+    there = Machine(name=member)
+    stop = f"stop {plane.name}, since the API server there keeps its port and hangs every write"
+    start = f"start {plane.name} again once that member serves"
+    return [
+        Step(stop, plane.stop.format(unit=plane.unit), there),
+        Step(start, plane.start.format(unit=plane.unit), there),
+    ]
 
 
 def bring_back_kubernetes(kind: SetupFor) -> list[Step]:

@@ -92,6 +92,12 @@ def under(condition: str, steps: Iterable[Step]) -> list[Step]:
     ]
 
 
+def after_plain_steps(steps: Sequence[Step], more: Sequence[Step]) -> list[Step]:
+    """The steps, with `more` before the first one that has a condition."""
+    at = next((at for at, step in enumerate(steps) if step.condition), len(steps))
+    return [*steps[:at], *more, *steps[at:]]
+
+
 def rarely(steps: Iterable[Step]) -> list[Step]:
     """The steps, marked as being for a rare case."""
     return [replace(step, is_rare=True) for step in steps]

@@ -17,6 +17,7 @@ from kvshim.admin import calls as admin
 from kvshim.admin.calls import AdminHandler
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
+from kvshim.advice.api_server import stop_api_server
 from kvshim.advice.damage_steps import (
     GIVE_UP_VALUE,
     find_newest_data,
@@ -25,7 +26,7 @@ from kvshim.advice.damage_steps import (
 )
 from kvshim.advice.detection import own_machine
 from kvshim.advice.machine import Machine
-from kvshim.base.advice import Needs, Step, under
+from kvshim.base.advice import Needs, Step, after_plain_steps, under
 from kvshim.base.component import Job
 from kvshim.base.errors import CorruptCluster, CorruptStore
 from kvshim.base.text import name_or_id
@@ -157,10 +158,13 @@ class StoreReplacement(CorruptionHandler):
         text = f"the store of {name} is damaged ({self._key_to_give_up() or finding})"
         advice = [Step("wait while kvshim replaces it")]
         if self._is_unrepaired:
+            advice = self._advice(name)
             if self.is_withdrawn:
                 text += f", so {name} serves no clients"
+                advice = after_plain_steps(
+                    advice, stop_api_server(self._context.config.setup_for, name)
+                )
             text += f", and has not been replaced: {problem}"
-            advice = self._advice(name)
         return (StatusCode.STORE_DAMAGED.cause(text, advice, registry.own_id),)
 
     def will_end(self, problem: Cause, /) -> bool:

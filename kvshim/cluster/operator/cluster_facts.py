@@ -12,6 +12,7 @@ from kvshim.advice.machine import Machine
 from kvshim.base.text import name_or_id
 from kvshim.cluster.membership.timing import SLOW_WRITE_SECONDS
 from kvshim.cluster.tie_breaker.reports import PairState
+from kvshim.config import SetupFor
 from kvshim.pb.kvshim.member_pb2 import SlowLeaderReplaced
 from kvshim.store.backend.disk_reserve import DiskUsage
 
@@ -137,6 +138,7 @@ class ClusterFacts:
     """True if the facts come from etcd's API, which does not show a tie-breaker."""
     machine: Machine = field(default_factory=Machine)
     """That of the observer."""
+    setup_for: SetupFor = SetupFor.NONE
 
     @property
     def here(self) -> Machine:

@@ -22,6 +22,7 @@ from kvshim.advice.member_steps import (
 from kvshim.base.advice import Step, rarely, under
 from kvshim.base.text import name_or_id
 from kvshim.cluster.operator.alarm_causes import alarm_causes
+from kvshim.cluster.operator.api_server_advice import with_api_server_advice
 from kvshim.cluster.operator.backup_causes import without_guess
 from kvshim.cluster.operator.cluster_facts import (
     LAG_ENTRIES_MAX,
@@ -101,7 +102,7 @@ def diagnose(facts: ClusterFacts, reported: Iterable[Cause] = ()) -> Diagnosis:
         can_write=facts.reads and facts.writes and not refused,
         can_read=facts.reads,
         failures_tolerated=facts.failures_tolerated,
-        causes=list(once.values()),
+        causes=[with_api_server_advice(cause, facts) for cause in once.values()],
     )
 
 

@@ -233,6 +233,7 @@ class ClusterStatus:
             pair=pair,
             machine=self._here(),
             new_peer_url=self._new_peer_url(),
+            setup_for=self._context.config.setup_for,
         )
         if is_withdrawn:  # its log confirms reads, but no client can make one
             return replace(status, health=replace(status.health, can_read=False))

@@ -40,6 +40,7 @@ from kvshim.cluster.operator.member_causes import impairments
 from kvshim.cluster.operator.pair_causes import why_no_leader
 from kvshim.cluster.tie_breaker.reports import PairState
 from kvshim.cluster.upkeep.alarms import alarm_name
+from kvshim.config import SetupFor
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
 
@@ -60,6 +61,7 @@ def with_diagnosis(
     pair: PairState | None = None,
     machine: Machine | None = None,
     new_peer_url: str = "",
+    setup_for: SetupFor = SetupFor.NONE,
 ) -> _Status:
     """`status` with its health and the state of its quorum.
 
@@ -83,6 +85,7 @@ def with_diagnosis(
             for member in facts.members
         ],
         has_own_ca=has_own_ca,
+        setup_for=setup_for,
         machine=machine or facts.machine,
         pair=pair or facts.pair,
         tolerated_max=None if is_proved else 0,

@@ -19,10 +19,11 @@ from kvshim.cluster.operator.cluster_facts import (
 )
 from kvshim.cluster.operator.diagnosis import Diagnosis, diagnose, one_way
 from kvshim.cluster.operator.leader_causes import last_resort
+from kvshim.config import SetupFor
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
 from tests.support.messages import says, wording
-from tests.support.terminal import commands_in
+from tests.support.terminal import commands_in, placed_commands
 
 MIB = 1 << 20
 
@@ -388,3 +389,34 @@ def test_removal_of_an_added_member_is_advised_only_with_a_quorum(serves):
     members = [MemberFacts(1, "a", votes=True, reached=True), added]
     causes = diagnose(ClusterFacts(members, int(serves), serves, serves)).causes
     assert any("remove-node" in cause.advice for cause in causes) == serves
+
+
+CUT_OFF = {"reads": False, "writes": False, "leader_id": 0, "observer_id": 1}
+HANGS = StatusCode.DISK_HANGS.cause("it hangs", "check it", 2)
+
+
+@pytest.mark.parametrize(
+    ("state", "reported", "stopped"),
+    [
+        pytest.param(facts(members(True, True, True)), [], "", id="healthy"),
+        pytest.param(facts(members(True, True, False), has_own_ca=True), [], "c", id="unreachable"),
+        pytest.param(facts(members(True, True, True, True, False)), [], "e", id="one of five"),
+        pytest.param(facts(members(True, True, True)), [HANGS], "b", id="hung disk"),
+        pytest.param(facts(members(True, False, False), **CUT_OFF), [], "a", id="cut off"),
+        pytest.param(facts(members(True, False), **CUT_OFF), [], "", id="no other quorum"),
+        pytest.param(
+            facts(members(True, True, True), writes=False, observer_id=2), [HANGS], "b", id="own"
+        ),
+        pytest.param(
+            facts(members(True, True, False), writes=False, observer_id=2), [HANGS], "", id="needed"
+        ),
+    ],
+)
+def test_advice_stops_only_an_api_server_that_others_can_stand_in_for(state, reported, stopped):
+    def places(kind: SetupFor) -> str:
+        causes = diagnose(replace(state, setup_for=kind), reported).causes
+        shown = "\n".join(line for cause in causes for line in cause.folded().advice_lines)
+        return "".join(at for command, at in placed_commands(shown) if "stop k3s" in command)
+
+    assert places(SetupFor.K3S) == stopped
+    assert not places(SetupFor.NONE)
