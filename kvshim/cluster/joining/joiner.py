@@ -320,11 +320,22 @@ async def _find_ca(url: Url, token: JoinToken) -> bytes:
     try:
         writer = await _open_tls(url, probe_context(), CALL_TIMEOUT_SECONDS)
     except (OSError, TimeoutError) as error:
-        raise _Unreachable(url.address, error) from None
+        raise _Unreachable(url.address, error).with_advice(_if_own_address(url)) from None
     try:
         return shown_ca(writer.get_extra_info("ssl_object"), token.ca_fingerprint)
     finally:
         writer.transport.abort()
+
+
+def _if_own_address(url: Url) -> list[Step]:
+    """`add-node` takes the address of the default route, which NAT cards all have in common."""
+    if url.is_local or not is_numeric(url.host) or not is_own_host(url.host):
+        return []
+    text = (
+        f"{url.host} is also this machine's address, so on the first node, print a new join command"
+        " with a HOST that this machine can reach"
+    )
+    return [Step(text, "kvshim add-node --address HOST")]
 
 
 async def _confirm_joined(pki: Pki, url: Url, token: JoinToken, calls: AddressCalls) -> None:

@@ -1,0 +1,32 @@
+"""As under VirtualBox, each machine's default route is on a NAT card with the same address."""
+
+import shlex
+
+from tests.support.terminal import command_in
+from tests.system.cluster import dhcp
+from tests.system.cluster.dhcp import SECONDS_MAX, Machine, MakeMachine, wait_whole
+from tests.system.cluster.namespaces import ip
+
+machine = dhcp.machine
+
+
+def with_nat_card(made: Machine) -> Machine:
+    for line in (
+        "link add nat up type bridge",
+        "address add 10.0.2.15/24 dev nat",
+        "route replace default via 10.0.2.2 onlink dev nat",
+    ):
+        ip("-n", made.space, *line.split())
+    return made
+
+
+def test_join_that_was_sent_to_its_own_address_names_the_way_to_another(machine: MakeMachine):
+    first, second = with_nat_card(machine(1)), with_nat_card(machine(2))
+    first.start()
+    first.wait(lambda status: status["can_write"])
+    second.start(*shlex.split(first.command("add-node"))[1:])
+    assert second.wait_exit(SECONDS_MAX) == 1
+
+    advised = command_in(second.log.read_text(), "add-node").replace("HOST", first.host)
+    second.join(first, *shlex.split(advised)[2:])
+    wait_whole(first, second)
