@@ -86,6 +86,7 @@ def build(settings: Settings, notices: list[SettingWarning]) -> Config:
         listen_client_urls=settings.urls("listen-client-urls"),
         listen_client_http_urls=settings.urls("listen-client-http-urls"),
         advertise_client_urls=_advertised(settings, "advertise-client-urls", "listen-client-urls"),
+        advertise_client_urls_given=settings.given("advertise-client-urls"),
         listen_peer_urls=settings.urls("listen-peer-urls"),
         peer_urls_given=settings.given("listen-peer-urls"),
         initial_advertise_peer_urls=advertised_to_peers,

@@ -260,6 +260,7 @@ class Config:
     listen_client_http_urls: tuple[Url, ...]
     """If not empty, these addresses serve HTTP instead of `listen_client_urls`."""
     advertise_client_urls: tuple[Url, ...]
+    advertise_client_urls_given: bool
     listen_peer_urls: tuple[Url, ...]
     peer_urls_given: bool
     """A sole member listens for peers only if the address was given."""

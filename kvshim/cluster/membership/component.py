@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -24,8 +25,10 @@ from kvshim.cluster.membership.member_calls import FOLLOW
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.membership.roles import RoleNumbersSetting, Roles
 from kvshim.cluster.membership.spare_registry import SpareRegistry
+from kvshim.config import SetupFor
 from kvshim.config.joiner_flags import shared_flags
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT, STANDBYS_MAX, RoleNumbers
+from kvshim.config.url import ANYWHERE, Url, parse_url
 from kvshim.logs import LogEvent
 from kvshim.pb.kvshim.member_pb2 import BackupRetention, Member, MemberAttributesRequest
 from kvshim.store.apply.members import members_of
@@ -153,7 +156,7 @@ class ClusterMembership(LocalMember):
         return MemberAttributesRequest(
             id=self._context.registry.own_id,
             name=joined.name if joined and config.name == "default" else config.name,
-            client_urls=[str(url) for url in config.advertise_client_urls],
+            client_urls=[str(url) for url in self._client_urls()],
             failure_domain=config.failure_domain,
             retention=BackupRetention(
                 keep_ms=config.backup_retention.keep_ms,
@@ -161,6 +164,23 @@ class ClusterMembership(LocalMember):
             ),
             shared_flags=shared_flags(config),
         )
+
+    def _client_urls(self) -> Sequence[Url]:
+        """Nodes of `kvshim setup` prefer their peer host: the default route may be a NAT card's."""
+        config, own = self._context.config, self._context.registry.own
+        urls = config.advertise_client_urls
+        is_detected = config.listen_client_urls[0].host == ANYWHERE
+        if (
+            config.setup_for is SetupFor.NONE
+            or config.advertise_client_urls_given
+            or not is_detected
+        ):
+            return urls
+        with suppress(ValueError):  # `etcdctl member update` accepts more than a flag does
+            for peer in map(parse_url, own.peer_urls if own is not None else ()):
+                if not peer.is_local and peer.host != ANYWHERE:
+                    return [replace(url, host=peer.host) for url in urls]
+        return urls
 
     async def _publish(self, request: MemberAttributesRequest) -> None:
         """Use this member's cluster version: a spare's own store does not have the current one."""
