@@ -11,6 +11,7 @@ from typing import TypeVar
 
 import click
 
+from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.cli.output import say
@@ -18,8 +19,11 @@ from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, owner
 from kvshim.cluster.operator.local_nodes import main_process_data_dir, running_data_dirs
 from kvshim.config.normalize import expand_path, resolve_data_dir
 from kvshim.config.service_variables import SERVICE_DATA_DIR, service_data_dir
+from kvshim.store.backend.datadir import RAFT_NAME
+from kvshim.store.backend.member_file import Began, read_member
 from kvshim.store.backend.own_files import OF_A_MEMBER, own_files
 from raft.paths import exists, is_dir
+from raft.storage.entry_file import entries_path
 
 _Command = TypeVar("_Command", bound=Callable[..., object])
 
@@ -101,15 +105,16 @@ def _default_data_dir() -> Path:
 
     In order: that of the container's main process; ./NAME.kvshim or ./NAME.etcd of a manually
     started node; that of the systemd service. A NAME.etcd without kvshim's files may be left from
-    etcd or etcdutl, so it must not hide any node.
+    etcd or etcdutl, so it must not hide any node. Nor does a failed first start hide the service.
     """
     if (in_container := main_process_data_dir()) is not None:
         return in_container
     of_etcd = _folders("*.etcd")
     used = _folders("*.kvshim") or [path for path in of_etcd if _has_own_files(path)]
-    if found := _default_or_only(used):
+    found, of_service = _default_or_only(used), service_data_dir()
+    if found and not (_has_never_served(found) and exists(of_service)):
         return found
-    if exists(of_service := service_data_dir()):
+    if exists(of_service):
         return of_service
     if not used and (found := _default_or_only(of_etcd)) and not running_data_dirs():
         return found
@@ -128,6 +133,26 @@ def _default_or_only(paths: Sequence[Path]) -> Path | None:
 
 def _has_own_files(directory: Path) -> bool:
     return _may_read(directory) and bool(own_files(directory, *OF_A_MEMBER))
+
+
+def _has_never_served(directory: Path) -> bool:
+    """As after a bare `kvshim` whose port was in use: its log has only the initial members."""
+    with suppress(KvshimError, OSError):
+        if (note := read_member(directory)) and note.began is Began.FOUNDED:
+            of_a_run = entries_path(directory / RAFT_NAME), directory / SOCKET_NAME
+            return note.commit_index <= 1 and not any(map(exists, of_a_run))
+    return False
+
+
+def hidden_service_steps(data_dir: Path) -> list[Step]:
+    """For a node that does not run, if its directory was only the default in this folder."""
+    source = click.get_current_context().get_parameter_source("data_dir")
+    service = service_data_dir()
+    if source is not click.core.ParameterSource.DEFAULT or data_dir.is_absolute():
+        return []
+    text = f"move {data_dir} out of this folder, or name the service's directory"
+    step = Step(text, _command_for(service), condition="if you mean the service")
+    return [step] if exists(service) else []
 
 
 def data_dir_unless(other: str) -> Callable[[_Command], _Command]:

@@ -24,6 +24,7 @@ from kvshim.cli.admin_options import (
     click_command,
     data_dir_to_read,
     data_dir_unless,
+    hidden_service_steps,
     node_at,
     output_option,
 )
@@ -114,7 +115,8 @@ def run(
         except NotRunning as error:
             from kvshim.cli.cluster.stopped_node import explained
 
-            raise explained(error, data_dir) from None
+            why = explained(error, data_dir)
+            raise why.with_advice([*hidden_service_steps(data_dir), *why.steps]) from None
     if output == "json":
         say_json(_as_json(found))
     elif check:

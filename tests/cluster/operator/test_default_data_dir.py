@@ -4,6 +4,7 @@ import errno
 import os
 import re
 import shlex
+import subprocess
 
 import pytest
 
@@ -12,7 +13,9 @@ from kvshim.cli import admin_options
 from kvshim.cli.main import main
 from kvshim.cluster.operator import local_nodes
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
+from tests.support.datastore import Datastore, Kind
 from tests.support.messages import says, wording
+from tests.support.program import KVSHIM
 
 READ_ONLY = ["status", "status --check", "roles", "backup list", "backup verify"]
 CHANGING = [
@@ -201,3 +204,28 @@ def test_commands_with_a_url_look_for_no_node(tmp_path, start, capsys):
     start(20), start(21)
     main(["backup", "list", str(tmp_path / "absent")])
     assert "--data-dir" not in capsys.readouterr().err
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_served", [False, True], ids=["port in use", "has served"])
+def test_directory_that_a_bare_kvshim_left_does_not_hide_the_service(
+    has_served, tmp_path, start, monkeypatch, capsys
+):
+    with Datastore(Kind.KVSHIM, tmp_path / "node") as service:
+        monkeypatch.setattr(admin_options, "service_data_dir", lambda: service.data_dir)
+        if has_served:
+            with Datastore(Kind.KVSHIM, tmp_path / "trial") as trial:
+                pass
+            trial.data_dir.rename("default.kvshim")
+        else:
+            urls = (
+                f"--{name}-client-urls={service.client_url}" for name in ("listen", "advertise")
+            )
+            assert subprocess.run([KVSHIM, *urls], capture_output=True, check=False).returncode
+        assert (tmp_path / "default.kvshim/raft.db").exists()
+
+        assert main(["status"]) == has_served
+        if has_served:  # its owner may mean it, so no command guesses
+            _, *advised = advised_commands(capsys.readouterr().err)[0]
+            assert advised[0] == "status"
+            assert main(advised) == 0
