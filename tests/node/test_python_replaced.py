@@ -17,6 +17,7 @@ from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.process import http_get
 from tests.support.program import KVSHIM
+from tests.support.verdicts import wait_for_verdict
 from tests.support.waiting import wait_until
 from tests.system.cluster.joined_nodes import error_of, run
 
@@ -84,6 +85,23 @@ def test_node_names_a_replaced_python_and_keeps_serving(tmp_path: Path) -> None:
         install(tmp_path / "venv")
         store.restart()
         run("backup", "now", here)
+
+
+@pytest.mark.long
+def test_status_warns_of_a_replaced_python_before_anything_fails(tmp_path: Path) -> None:
+    python = install(tmp_path / "venv")
+    program = [str(python), "-P", "-c", LOSES_ITS_LIBRARY]
+    with Datastore(Kind.KVSHIM, tmp_path, program=program) as store:
+        wait_for_verdict(store.data_dir, 0)
+        replace(python)
+        (cause,) = wait_for_verdict(store.data_dir, 0, "file-unusable", seconds=10)
+        assert says(cause.text, wording("backup_sender.python_replaced", path=python))
+
+        # As advised: reinstall, and restart
+        (tmp_path / "venv").rename(tmp_path / "old")
+        install(tmp_path / "venv")
+        store.restart()
+        wait_for_verdict(store.data_dir, 0)
 
 
 def test_environment_of_the_manual_keeps_its_python_when_python3_changes(tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from kvshim.admin.status_codes import StatusCode
 from kvshim.advice.detection import own_machine
 from kvshim.advice.repair_limit import repair_obstacle
 from kvshim.base.advice import Advice, Step
+from kvshim.base.child_process import python_replaced
 from kvshim.base.errors import StartupError
 from kvshim.base.text import format_age
 from kvshim.cluster.membership.context import MemberContext, own_name
@@ -70,6 +71,9 @@ class SelfCheck:
         """The causes for `kvshim status`."""
         name = own_name(self._context)
         yield from self._repairs(name)
+        if replaced := python_replaced():
+            when = f"do that before {name} reboots, and before you upgrade another machine"
+            yield StatusCode.FILE_UNUSABLE.cause(f"on {name}, {replaced}", when, self._id)
         if has_etcd_folder(self._context.data_dir):
             yield self._etcd_folder(name)
         if lost := self._lost_files():
