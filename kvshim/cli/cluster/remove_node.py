@@ -12,7 +12,13 @@ from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to
 from kvshim.cli.distributions import removed_node_lines
 from kvshim.cli.output import say
 from kvshim.cluster.operator.admin_socket import AdminError
+from kvshim.pki.files import Pki
 from kvshim.store.backend.member_file import read_member
+
+_ONE_VOTER_LEFT = (
+    "Note: two members remain. Unless the tie-breaker is on, only one of them is a voter, and"
+    " writes stop if it fails. Add a third node, or see docs/two-nodes.md."
+)
 
 
 @click_command("remove-node")
@@ -35,5 +41,7 @@ def run(member: str, data_dir: Path) -> None:
         answer = RemoveNodeReply(note.member_id, "")
     name = f" ({answer.name})" if answer.name else ""
     say(f"Removed member {answer.id:x}{name}.")
+    if before is not None and len(before.peers or ()) == 2 and Pki.of(data_dir).exists():
+        say(_ONE_VOTER_LEFT, file=sys.stderr)
     for line in removed_node_lines(data_dir):
         say(line, file=sys.stderr)
