@@ -206,9 +206,10 @@ def _node_details(status: NodeStatus, backup_advice: str, *, shows_all: bool) ->
         )
     backups = _one_for_each_destination(view.backups or ())
     if backups:
-        for each in backups:
-            note = _LOCAL_BACKUPS if is_service_backup_dir(each.url) else ""
-            yield _continuous_backups(each, view.members) + note
+        local = [each for each in backups if is_service_backup_dir(each.url)]
+        yield from (_continuous_backups([r], view.members) for r in backups if r not in local)
+        for alike in [[each] for each in local] if shows_all or not local else [local]:
+            yield _continuous_backups(alike, view.members) + _LOCAL_BACKUPS
     elif _are_front_ends(view):  # they keep their data, and its backups, in the database
         return
     elif (status.backup_configured or view.backups) and not _is_rehearsal(status):
@@ -253,17 +254,18 @@ def _one_for_each_destination(reports: Sequence[BackupReport]) -> list[BackupRep
     return list({each.destination_id: each for each in ranked}.values())
 
 
-def _continuous_backups(report: BackupReport, members: Sequence[MemberSummary]) -> str:
-    """The line about backups by --backup-to."""
-    names = [_name(each) for each in members if each.id == report.member_id]
-    where = f"Backups in {report.url}"
-    if report.sends and len(members) > 1:
-        where += f" (sent by {names[0] if names else format(report.member_id, 'x')})"
-    if not report.sent_ms:
+def _continuous_backups(reports: Sequence[BackupReport], members: Sequence[MemberSummary]) -> str:
+    """The line about backups by --backup-to. Of several folders, it gives the oldest times."""
+    names, where = {each.id: each.name for each in members}, f"Backups in {reports[0].url}"
+    senders = [name_or_id(names.get(r.member_id), r.member_id) for r in reports if r.sends]
+    if senders and len(members) > 1:
+        where += f" (sent by {', '.join(sorted(senders))})"
+    sent_ms, verified_ms = min(r.sent_ms for r in reports), min(r.verified_ms for r in reports)
+    if not sent_ms:
         return f"{where}: {_NO_RESTORE_POINT}"
     now = time.time()
-    verified = f"last verified {ago(now - report.verified_ms / 1000)}" if report.verified_ms else ""
-    latest = ago(now - report.sent_ms / 1000)
+    verified = f"last verified {ago(now - verified_ms / 1000)}" if verified_ms else ""
+    latest = ago(now - sent_ms / 1000)
     return f"{where}: latest restore point {latest}, {verified or 'not verified yet'}"
 
 

@@ -185,6 +185,21 @@ def test_status_says_that_local_backups_are_lost_with_their_machine(
     assert says(line, wording("status.backups_local")) is is_local
 
 
+def test_local_backups_of_all_members_are_one_line_with_the_oldest_times() -> None:
+    local = {"url": "/var/backups/kvshim", "sends": True}
+    backups = [
+        {**local, "member_id": str(n), "place": str(n), "sent_ms": n, "proved_ms": n - 1}
+        for n in (1, 2, 3)
+    ]
+
+    def lines(reports: list[dict[str, Any]], *, shows_all: bool = False) -> list[str]:
+        shown = details(from_json(NodeStatus, {**OLDER, "backups": reports}), shows_all=shows_all)
+        return [line for line in shown if says(line, wording("status.backups_local"))]
+
+    assert lines(backups) == [lines(backups[:1])[0].replace(" a)", " a, b, c)")]
+    assert len(lines(backups, shows_all=True)) == 3
+
+
 async def test_advice_names_members_of_one_name_by_their_ids(tmp_path, capsys):
     members = [member(n, "pi", reached=n != 0xABC, leads=n == 1) for n in (1, 2, 0xABC)]
     async with await node_that_answers(tmp_path, {**OLDER, "members": members}):
