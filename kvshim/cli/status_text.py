@@ -132,6 +132,13 @@ def check_line(status: Status) -> str:
     return f"{_verdict(health)}: {first.text}; {first.advice}{more}"
 
 
+def setup_line(status: NodeStatus) -> str:
+    """The last line of `kvshim setup`. That of --check keeps its form, since scripts read it."""
+    if status.health.healthy and status.view.quorum.voters == 1:
+        return "OK: writes and reads succeed, for as long as the only voter runs"
+    return check_line(status)
+
+
 def _answer(yes: bool) -> str:  # noqa: FBT001
     return "yes" if yes else "NO"
 

@@ -15,7 +15,13 @@ from kvshim.admin.status import NodeStatus
 from kvshim.base.json_values import from_json, to_json
 from kvshim.cli.cluster import status
 from kvshim.cli.main import main
-from kvshim.cli.status_text import BACKUP_ADVICE, SERVICE_BACKUP_ADVICE, details
+from kvshim.cli.status_text import (
+    BACKUP_ADVICE,
+    SERVICE_BACKUP_ADVICE,
+    check_line,
+    details,
+    setup_line,
+)
 from kvshim.cluster.joining.certificate_expiry import expiries, warnings
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.cluster.operator.status_values import alarm_values, with_diagnosis
@@ -198,6 +204,18 @@ def test_local_backups_of_all_members_are_one_line_with_the_oldest_times() -> No
 
     assert lines(backups) == [lines(backups[:1])[0].replace(" a)", " a, b, c)")]
     assert len(lines(backups, shows_all=True)) == 3
+
+
+@pytest.mark.parametrize(("count", "writes"), [(1, True), (1, False), (3, True)])
+def test_only_setup_words_the_verdict_of_a_single_voter_differently(count, writes) -> None:
+    members = [member(n + 1, f"m{n}", reached=True, leads=not n) for n in range(count)]
+    found = from_json(NodeStatus, {**OLDER, "members": members})
+    found = with_diagnosis(found, reads=True, writes=writes)
+    if (count, writes) == (1, True):
+        assert setup_line(found) == wording("status.setup_one_voter")
+        assert check_line(found).endswith("of 1 voters 0 may fail")  # which scripts may read
+    else:
+        assert setup_line(found) == check_line(found)
 
 
 async def test_advice_names_members_of_one_name_by_their_ids(tmp_path, capsys):

@@ -16,7 +16,7 @@ from kvshim.cli.admin_options import node_at
 from kvshim.cli.cluster.status import CANNOT_WRITE, NEEDS_ATTENTION, ask_node
 from kvshim.cli.output import say
 from kvshim.cli.slow_destination import NODE_SECONDS_MAX, waiting_for_node
-from kvshim.cli.status_text import check_line
+from kvshim.cli.status_text import setup_line
 from kvshim.cluster.membership.role_steps import MemberRole
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config import Config
@@ -99,7 +99,7 @@ def verdict(config: Config, *, has_failed: bool, awaits_others: bool) -> int:
     if has_failed and status.health.healthy:
         say("WARNING: the node is running, but is not fully set up: fix that, and run kvshim setup")
     else:
-        say(check_line(status), styles={})
+        say(setup_line(status), styles={})
     if not status.health.can_write:
         return CANNOT_WRITE
     return 0 if status.health.healthy and not has_failed else NEEDS_ATTENTION
