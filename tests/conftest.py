@@ -38,6 +38,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    for name in ("SUDO_USER", "SUDO_UID", "SUDO_GID"):  # as after `sudo make test`
+        os.environ.pop(name, None)
     interrupts_reach_children()
     if config.getoption("--transport"):
         # The servers that tests start inherit it.

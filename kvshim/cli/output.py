@@ -14,6 +14,7 @@ from typing import Final, TextIO
 
 from kvshim.base.manual import reading_notes
 from kvshim.base.text import printable
+from kvshim.cli.sudo import with_sudo
 
 
 class Style(IntEnum):
@@ -49,9 +50,11 @@ def say(*lines: str, file: TextIO | None = None, styles: Mapping[str, Style] = L
     """Print each argument as one line, by default on stdout. Control characters are escaped.
 
     On a terminal, whatever matches a regular expression of `styles` gets that style. Without
-    `styles` the lines are data; otherwise a note on stderr says how to read a page that they name.
+    `styles` the lines are data; otherwise a note on stderr says how to read a page that they name,
+    and advice gets sudo if this command had it.
     """
-    stream, text = file or sys.stdout, "\n".join(map(printable, lines))
+    shown = map(with_sudo, lines) if styles else lines
+    stream, text = file or sys.stdout, "\n".join(map(printable, shown))
     notes = reading_notes(text) if styles else []
     if styles and _shows_colour(stream):
         named = "|".join(f"(?P<s{n}>{pattern})" for n, pattern in enumerate(styles))

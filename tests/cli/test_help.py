@@ -177,4 +177,4 @@ def test_a_node_loads_neither_the_table_of_commands_nor_help():
     )
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)
     names = [name.removeprefix("kvshim.cli.") for name in loaded.stdout.decode().split()]
-    assert names == ["banner", "main", "output", "signal_exit", "start"]
+    assert names == ["banner", "main", "output", "signal_exit", "start", "sudo"]

@@ -1,0 +1,33 @@
+"""Output for a user who has run the command with sudo, and whose own shell is not root's."""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Final
+
+from kvshim.base.advice import ERROR_PREFIX, STEP_PREFIX
+from kvshim.base.text import shell
+
+_QUOTED: Final = re.compile(r"(\brun )?`([^`]*)`")
+_NEEDS_ROOT: Final = re.compile(
+    r"(kvshim|systemctl|journalctl|mv|rm|touch|chown|chmod|sed|\(cd) |old=|k3s-uninstall"
+)
+"""kubectl and etcdctl use the user's own settings."""
+
+
+def with_sudo(line: str) -> str:
+    """A line of output, with sudo before its advised commands. Nodes word those without it."""
+    is_step = line.startswith(STEP_PREFIX)
+    is_advice = is_step or line.startswith((ERROR_PREFIX, "Problem: ", "Warning: ", "Note: "))
+    if "SUDO_USER" not in os.environ or not is_advice:
+        return line
+
+    def as_root(found: re.Match[str]) -> str:
+        verb, command = found.groups("")
+        if not (is_step or verb) or not _NEEDS_ROOT.match(command):
+            return found[0]
+        needs_shell = " && " in command or ("*" in command and not command.startswith("kvshim "))
+        return f"{verb}`sudo {shell('sh', '-c', command) if needs_shell else command}`"
+
+    return _QUOTED.sub(as_root, line)
