@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from kvshim.base.advice import ERROR_PREFIX, STEP_PREFIX
@@ -31,3 +33,11 @@ def with_sudo(line: str) -> str:
         return f"{verb}`sudo {shell('sh', '-c', command) if needs_shell else command}`"
 
     return _QUOTED.sub(as_root, line)
+
+
+def give_to_user(*paths: Path) -> None:
+    """Let the user read private files that this command has just written for kubectl."""
+    with suppress(KeyError, ValueError, OSError):  # without sudo, or a file system without owners
+        user, group = int(os.environ["SUDO_UID"]), int(os.environ["SUDO_GID"])
+        for path in paths:
+            os.chown(path, user, group, follow_symlinks=False)

@@ -1,5 +1,6 @@
 """`kvshim undo` on a stopped store: the moment that it chooses, its refusals, and its file."""
 
+import os
 import shlex
 import sys
 from contextlib import closing
@@ -197,6 +198,19 @@ def test_an_encrypted_secret_is_named_and_the_rest_is_printed(store, kvshim):
     done = kvshim("undo", "ns/shop")
     assert (done.code, kinds(done.out)) == (1, ["Namespace", "Deployment"])
     assert "secrets/shop/db" in done.err
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.parametrize("command", ["undo ns/shop", "select deployments -n shop"])
+def test_files_belong_to_the_user_who_ran_sudo(store, kvshim, tmp_path, monkeypatch, command):
+    store(12 if command.startswith("undo") else 6)
+    monkeypatch.setenv("SUDO_UID", "1234")
+    monkeypatch.setenv("SUDO_GID", "5678")
+    assert kvshim(*command.split(), "-o", "out.yaml").code == 0
+    written = [path.stat() for path in (*tmp_path.glob("out*"), *tmp_path.glob("out*/*"))]
+    assert {(each.st_uid, each.st_gid, each.st_mode & 0o077) for each in written} == {
+        (1234, 5678, 0)
+    }
 
 
 def test_a_file_is_overwritten_only_with_force(store, kvshim, tmp_path):

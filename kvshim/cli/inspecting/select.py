@@ -28,6 +28,7 @@ from kvshim.cli.inspecting.reach_text import say_reach
 from kvshim.cli.inspecting.source_options import Where, limit_option, source_options
 from kvshim.cli.inspecting.undo_output import check_file
 from kvshim.cli.output import say, table
+from kvshim.cli.sudo import give_to_user
 from kvshim.inspection.choice import NEVER_IN_BULK, Chosen, ObjectChoice
 from kvshim.inspection.inspector import Inspector
 from kvshim.inspection.kubernetes.keys import Name
@@ -265,6 +266,7 @@ def _copy(draft: IO[bytes], output: Path) -> None:
     except BaseException:
         output.unlink(missing_ok=True)
         raise
+    give_to_user(output)
 
 
 def _one_by_one(resource: str) -> str:

@@ -11,6 +11,7 @@ from pathlib import Path
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_draft
 from kvshim.base.text import shell
+from kvshim.cli.sudo import give_to_user
 from kvshim.inspection.kubernetes.kubectl import line
 from kvshim.inspection.kubernetes.plan import Plan
 from kvshim.inspection.kubernetes.script import script_of
@@ -46,6 +47,7 @@ def write_files(plan: Plan, steps: Steps, file: Path, *, force: bool) -> None:
             file.unlink()  # kubectl would accept a truncated file
         _remove_folder(folder)
         raise KvshimError(f"cannot write {file}: {error.strerror or error}") from None
+    give_to_user(file, *(folder / name for name in files), folder)
 
 
 def _remove_folder(folder: Path) -> None:
