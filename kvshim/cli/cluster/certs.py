@@ -19,6 +19,7 @@ from kvshim.base.text import utc
 from kvshim.cli.admin_options import data_dir_option, data_dir_to_read, output_option, run_command
 from kvshim.cli.cluster.missing_certs import why_none
 from kvshim.cli.output import say, say_json, table
+from kvshim.host.api_server_certificate import api_server_certificates
 from kvshim.pki.certificates import CertificateInfo, PkiError, inspect
 from kvshim.pki.files import Pki, certificate_in
 from raft.paths import exists
@@ -72,6 +73,8 @@ def _certs(data_dir: Path, output: str) -> None:
     if exists(pki.client_ca_file):
         clients = inspect(certificate_in(pki.client_ca_file))
         found.append(("CA for clients", pki.client_ca_file, clients))
+    of_api_server = [("API server", *each) for each in api_server_certificates(data_dir)]
+    found += of_api_server
     holds_key = pki.authority() is not None
     if output == "json":
         rows = [_report(kind, path, info) for kind, path, info in found]
@@ -83,6 +86,11 @@ def _certs(data_dir: Path, output: str) -> None:
         if holds_key
         else "This node does not hold the CA's key; only voters do."
     )
+    if of_api_server:
+        say(
+            "Nothing renews the API server's certificate automatically: see"
+            " docs/kubernetes.md#renew-the-client-certificate."
+        )
 
 
 def _report(kind: str, path: Path, info: CertificateInfo) -> _Certificate:
