@@ -108,8 +108,9 @@ def k3s_before_setup(lab):
 def reinstall_without_setup(lab):
     with log_in(lab, lab[1]) as shell:
         shell.run(f"sudo k3s-uninstall.sh && {INSTALL_K3S}")
-        status = shell.run("sudo kvshim status --check", [NEEDS_ATTENTION])
-        refusal = shell.run(re.search(r"`(.*)`", status)[1], REFUSED)
+        shell.run("sudo kvshim status --check", [NEEDS_ATTENTION])
+        (advised,) = procedure(shell.run("sudo kvshim status"), "print the steps")
+        refusal = shell.run(advised, REFUSED)
         assert says(refusal, wording("setup.other_store"))
         install_k3s(lab, shell, follow(shell, refusal, "if you want the cluster that kvshim"))
         shell.run("sudo kvshim status --check")

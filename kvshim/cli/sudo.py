@@ -13,7 +13,8 @@ from kvshim.base.text import shell
 
 _QUOTED: Final = re.compile(r"(\brun )?`([^`]*)`")
 _NEEDS_ROOT: Final = re.compile(
-    r"(kvshim|systemctl|journalctl|mv|rm|touch|chown|chmod|sed|\(cd) |old=|k3s-uninstall"
+    r"(kvshim|systemctl|journalctl|mv|rm|touch|chown|chmod|sed|\(cd) |old="
+    r"|k3s-uninstall|k0s stop|kubeadm reset|snap remove"
 )
 """kubectl and etcdctl use the user's own settings."""
 

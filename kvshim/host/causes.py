@@ -39,12 +39,12 @@ def _causes(kind: SetupFor, member_id: int) -> Iterator[Cause]:
             yield StatusCode.OWN_STORE.cause(
                 f"{kubernetes.name} on this machine uses a store of its own, so kvshim neither"
                 " replicates nor backs up its cluster",
-                [Step("print the steps to keep either cluster", "sudo kvshim setup --dry-run")],
+                [Step("print the steps to keep either cluster", "kvshim setup --dry-run")],
                 member_id,
             )
     if service_state.has_systemd() and service_state.unit_property("UnitFileState") == "disabled":
         yield StatusCode.NOT_ENABLED.cause(
             "the kvshim service on this machine is disabled, so it will not start after a reboot",
-            [Step("enable it", "sudo systemctl enable kvshim")],
+            [Step("enable it", "systemctl enable kvshim")],
             member_id,
         )

@@ -31,6 +31,6 @@ def members_behind(counters: Mapping[int, int], names: Mapping[int, str]) -> Ite
             name = name_or_id(names.get(member), member)
             yield StatusCode.SETTINGS_BEHIND.cause(
                 f"{name} has not fetched the latest settings for backups and notifications",
-                [Step(f"on {name}, fetch them", "sudo kvshim setup")],
+                [Step(f"on {name}, fetch them", "kvshim setup")],
                 member,
             )

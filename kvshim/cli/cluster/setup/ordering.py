@@ -14,7 +14,6 @@ from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cluster.setup.choices import require_share
 from kvshim.cli.cluster.setup.fetching import adopt, fetch, fetch_from_all, peer_addresses
 from kvshim.cli.cluster.setup.plan import SetupPlan
-from kvshim.cli.service import as_root
 from kvshim.cluster.membership.setup_messages import SetupReply, SetupRequest
 from kvshim.config.settings_version import VERSION_FILE, SettingsOrder, SettingsVersion
 
@@ -76,7 +75,7 @@ def _require_new_share(plan: SetupPlan) -> None:
 
 def _conflict(data_dir: Path, address: str, order: SettingsOrder) -> KvshimError:
     own_address = peer_addresses(data_dir)[0] or "THIS-MACHINE:2380"
-    take, give = (as_root(shell("kvshim", "setup", "--from", x)) for x in (address, own_address))
+    take, give = (shell("kvshim", "setup", "--from", x) for x in (address, own_address))
     if order is SettingsOrder.AHEAD:
         return KvshimError(
             f"the member at {address} has older settings than this one, so nothing was changed"

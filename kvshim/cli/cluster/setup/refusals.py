@@ -5,7 +5,6 @@ of kvshim's.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +15,6 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.cluster.setup.fetching import peer_addresses
-from kvshim.cli.service import as_root
 from kvshim.config import SetupFor
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR, VARIABLES
 from kvshim.config.settings_version import VERSION_FILE
@@ -35,7 +33,7 @@ def other_store(host: Host) -> KvshimError:
         return KvshimError(
             f"{found.name}'s settings name another store, so nothing was changed"
         ).with_advice([Step(f"remove that store from {files}"), _REPEAT])
-    steps = [Step("print the steps that move its data to kvshim", as_root("kvshim migrate plan"))]
+    steps = [Step("print the steps that move its data to kvshim", "kvshim migrate plan")]
     if found.kind is SetupFor.K3S:
         again = Step("repeat this command, and then install K3s")
         steps += under("if you have only just installed K3s", [*_reset(host), again])
@@ -48,8 +46,8 @@ def bypassed(host: Host) -> KvshimError:
     if found.store is not UsedStore.OWN or found.kind is SetupFor.MICROK8S:
         return other_store(host)
     install = Step(f"install {found.name} as that command says, with the old {found.identity}")
-    keep_ours = [*_reset(host), Step("connect it again", as_root("kvshim setup")), install]
-    migrate = Step("print the steps that move its data to kvshim", as_root("kvshim migrate plan"))
+    keep_ours = [*_reset(host), Step("connect it again", "kvshim setup"), install]
+    migrate = Step("print the steps that move its data to kvshim", "kvshim migrate plan")
     steps = [
         *under(
             f"if you want the cluster that kvshim holds, and have its {found.identity}", keep_ours
@@ -83,7 +81,7 @@ def no_new_cluster(
     afresh = [*_reset(host), Step("repeat this command with --new-cluster")]
     steps = [
         *under("if other members still run", join),
-        Step("restore it", as_root(restore), condition="if the whole cluster is lost"),
+        Step("restore it", restore, condition="if the whole cluster is lost"),
         *under("if you want an empty cluster", afresh),
     ]
     if STATE_FLAG in saved:
@@ -96,7 +94,7 @@ def no_new_cluster(
 def holds_cluster(host: Host) -> KvshimError:
     """For --new-cluster on a machine with data."""
     again = shell("kvshim", "setup", "--for", host.kubernetes.kind.value, "--new-cluster")
-    start = Step("start the new one", as_root(again))
+    start = Step("start the new one", again)
     afresh = [*_leave(host), *_reset(host), *_set_aside(host), start]
     steps = [
         Step("omit --new-cluster", condition="if you want to keep it"),
@@ -145,28 +143,21 @@ def _reset(host: Host) -> list[Step]:
     if not found.has_run and not (found.has_store_files and found.is_installed):
         return []
     loses = f"its {found.identity}, its own database and its local volumes"
-    return [Step(f"remove {found.name} from this machine", _root(found.reset), loses=loses)]
+    return [Step(f"remove {found.name} from this machine", found.reset, loses=loses)]
 
 
 def _data_aside(host: Host) -> list[Step]:
     here = Machine(str(host.data_dir), Runner.SERVICE)
-    stop = Step("stop kvshim", "systemctl disable --now kvshim")
-    return [replace(step, command=_root(step.command)) for step in (stop, here.move_data_aside())]
+    return [Step("stop kvshim", "systemctl disable --now kvshim"), here.move_data_aside()]
 
 
 def _set_aside(host: Host) -> list[Step]:
     """Leaves nothing of the cluster that a join or a new cluster would take over."""
     paths = [path for path in (VARIABLES, VERSION_FILE.parent, SERVICE_BACKUP_DIR) if exists(path)]
     moves = " && ".join(map(_move_aside, paths))
-    rest = Step("move its settings, keys and local backups aside", _root(moves))
+    rest = Step("move its settings, keys and local backups aside", moves)
     return [*_data_aside(host), *([rest] if paths else [])]
 
 
 def _move_aside(path: Path) -> str:
     return shell("mv", "-T", "--backup=numbered", path, f"{path}.old")
-
-
-def _root(command: str) -> str:
-    """`sudo` runs only one program, and the user's shell may not see into root's folders."""
-    needs_shell = "&&" in command and as_root(command) != command
-    return as_root(shell("sh", "-c", command) if needs_shell else command)
