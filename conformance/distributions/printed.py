@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from itertools import dropwhile, takewhile
 
 from conformance.distributions.machines import Machine
+from tests.support.messages import wording
 
 STEP = re.compile(r"^(B?)\d+\. ((?:.+\n)+)\n((?: {6}.*\n)+)", re.MULTILINE)
 RESULT = re.compile(r"^(OK|FAILED|SKIPPED) +(\w+(?: store)?)", re.MULTILINE)
@@ -79,6 +80,6 @@ def procedure(output: str, condition: str, repeated: str = "") -> list[str]:
     for step in [first, *takewhile(lambda step: step.startswith("then "), later)]:
         if command := re.search(r": `(.*)`$", step):
             commands.append(command[1])
-        elif "repeat this command" in step:
-            commands.append(" ".join([repeated, *re.findall(r"--[\w-]+", step)]))
+        elif wording("setup.repeat") in step:
+            commands.append(" ".join([repeated, *re.findall(r"--[\w=/-]+", step)]))
     return commands

@@ -192,7 +192,7 @@ def test_machine_that_was_set_up_by_mistake_is_told_how_to_join(boot):
     [line] = printed("join", one.run("kvshim add-node"))
     refusal = run(two, line, code=1)
     assert says(refusal, wording("setup.own_cluster"))
-    outputs = [run(two, command) for command in procedure(refusal, "if nothing needs", line)]
+    outputs = [run(two, command) for command in procedure(refusal, "if it is only", line)]
     assert outputs[-1].splitlines()[-1].startswith("OK:")
 
     one.run("mkdir /var/nas; mount -t tmpfs tmpfs /var/nas")

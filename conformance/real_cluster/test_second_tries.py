@@ -21,8 +21,6 @@ from kvshim.admin.status_codes import StatusCode
 from kvshim.cli.cluster.status import NEEDS_ATTENTION
 from tests.support.messages import says, wording
 
-pytestmark = pytest.mark.nightly(part="real-cluster-production")
-
 SETUP, INSTALL_K3S = "sudo kvshim setup --for k3s", "curl -sfL https://get.k3s.io | sh -"
 REFUSED, MAY_WARN = (1, 2), (0, NEEDS_ATTENTION)
 
@@ -162,7 +160,7 @@ def setup_in_place_of_a_join(lab):
         lab.notes["destination"] = destination
         refusal = shell.run(line := join_line(lab), REFUSED)
         assert says(refusal, wording("setup.own_cluster"))
-        install_k3s(lab, shell, follow(shell, refusal, "if nothing needs", line))
+        install_k3s(lab, shell, follow(shell, refusal, "if it is only", line))
     assert (retention(lab[1]), settings(lab[2])) == (before, settings(lab[1]))
     production.check_objects(lab, lab.nodes)
 
@@ -250,6 +248,7 @@ def tell(story: Story, destination: str, *steps) -> None:
         production.save_transcript(story.lab, story.name)
 
 
+@pytest.mark.nightly(part="real-cluster-production")
 def test_reinstalls(story):
     tell(
         story,
@@ -262,10 +261,12 @@ def test_reinstalls(story):
     )
 
 
+@pytest.mark.nightly(part="real-cluster-production")
 def test_setup_by_mistake(story):
     tell(story, SHARE, first_machine, setup_in_place_of_a_join, join_behind_a_firewall)
 
 
+@pytest.mark.nightly(part="real-cluster-production")
 def test_clones_and_missed_changes(story):
     tell(
         story,

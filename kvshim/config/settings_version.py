@@ -57,6 +57,11 @@ class SettingsVersion:
     def text(self) -> str:
         return "".join(f"{change}\n" for change in self.changes)
 
+    @property
+    def last_flags(self) -> set[str]:
+        """The flags of the last change."""
+        return self.flags_since(SettingsVersion(self.changes[:-1]))
+
     def after(self, change: str, flags: Iterable[str]) -> SettingsVersion:
         """The next version. The same change on two members gives the same one."""
         digest = hashlib.sha256(change.encode(errors="surrogateescape")).hexdigest()[:16]

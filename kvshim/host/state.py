@@ -55,8 +55,12 @@ class Host:
         found, data_dir = distributions.read(config.setup_for), config.data_dir
         has_data = service_settings.holds_data(data_dir)
         # kubeadm may reach its members through a load balancer.
-        is_beside_node = found.kind is SetupFor.KUBEADM and has_data and found.etcd is not None
-        uses_kvshim = found.store is UsedStore.KVSHIM or is_beside_node
+        is_through_balancer = (
+            found.kind is SetupFor.KUBEADM
+            and found.etcd is not None
+            and (has_data or Path(found.etcd.ca_file).parent == found.certificates)
+        )
+        uses_kvshim = found.store is UsedStore.KVSHIM or is_through_balancer
         has_certificate = exists(ClientFiles.in_folder(found.certificates).certificate)
         has_used_kvshim = has_certificate or (uses_kvshim and found.has_run)
         if not uses_kvshim and found.store is not UsedStore.NONE:

@@ -11,7 +11,7 @@ from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cluster.membership.setup_messages import SetupReply
 from kvshim.cluster.operator.settings_counters import members_behind
 from kvshim.config.settings_version import VERSION_FILE, SettingsOrder, SettingsVersion
-from tests.support.messages import pattern, wording
+from tests.support.messages import pattern, says, wording
 
 OTHER = "192.0.2.2:2380"
 BUCKET, NEW_BUCKET = {"backup-to": "s3://old"}, {"backup-to": "s3://new"}
@@ -37,9 +37,18 @@ class Members:
     def reply(self):
         return SetupReply(self.settings, {}, {}, changes=version(self.others).changes)
 
+    @property
+    def plan(self):
+        return SetupPlan(self.saved, dict(self.saved))
+
+    def missed(self):
+        return ordering.missed_changes(self.saved, ordering.other_members(self.plan))
+
+    def require_same_backups(self, *chosen):
+        ordering.require_same_backups(self.plan, ordering.other_members(self.plan), chosen)
+
     def fetched(self, *, overwrites=False):
-        plan = SetupPlan(self.saved, dict(self.saved))
-        ordering.fetch_into(plan, OTHER, overwrites=overwrites)
+        ordering.fetch_into(plan := self.plan, OTHER, overwrites=overwrites)
         return plan
 
 
@@ -104,36 +113,84 @@ def test_fetch_that_may_go_backwards_needs_a_flag(members, own, others, refusal)
 
 
 @pytest.mark.parametrize(
-    ("own", "others", "kept"), [("a", "aKb", "12h"), ("aK", "aKb", "720h"), ("", "", "720h")]
+    ("own", "others", "kept"),
+    [
+        ("a", "aKb", "12h"),
+        ("aK", "aKb", "720h"),
+        ("", "", "720h"),
+        ("", "aK", "12h"),
+        ("", "aKb", "720h"),  # 0.7.0 may have set it here after K
+    ],
 )
 def test_only_an_explicit_flag_shortens_the_retention(members, own, others, kept):
     members.own, members.saved = own, {**BUCKET, "backup-keep": "720h"}
     members.others, members.settings = others, {**BUCKET, "backup-keep": "12h"}
     assert members.fetched().settings["backup-keep"] == kept
+    ordering.fetch_again(joining := members.plan, members.reply())
+    assert joining.settings["backup-keep"] == kept
+
+
+@pytest.mark.parametrize(("own", "others"), [("ab", "a"), ("ab", "ac"), ("a", "")])
+def test_member_that_joins_again_keeps_settings_that_may_be_newer(members, own, others):
+    members.own, members.others = own, others
+    plan = SetupPlan(members.saved, dict(NEW_BUCKET))
+    ordering.fetch_again(plan, members.reply())
+    assert (plan.shared_changes, plan.fetched_version) == ([], None)
+
+
+def test_share_that_this_machine_lacks_has_a_way_on_that_works_here_or_there(members):
+    members.own, members.others, members.settings = "a", "ab", {"backup-to": "/var/absent/share"}
+    with pytest.raises(KvshimError, match=pattern(wording("setup.lacks_share"))):
+        members.missed()
+    members.others, members.settings = "abc", NEW_BUCKET
+    assert members.missed()
 
 
 def test_member_that_is_behind_fetches_first(members):
     members.own, members.others = "a", "ab"
-    address, plan = ordering.missed_changes(members.saved, is_changing=True)
+    address, plan = members.missed()
     assert (address, plan.shared_changes) == (OTHER, ["--backup-to=s3://new"])
 
 
 @pytest.mark.parametrize(("own", "others"), [("ab", "a"), ("a", "a"), ("a", ""), ("", "")])
 def test_member_that_is_not_known_to_be_behind_fetches_nothing(members, own, others):
     members.own, members.others = own, others
-    assert ordering.missed_changes(members.saved, is_changing=True) is None
+    assert members.missed() is None
 
 
 @pytest.mark.parametrize(("own", "others"), [("ab", "ac"), ("", "a")])
-def test_change_is_refused_while_it_could_undo_another(members, own, others):
+def test_member_with_equal_settings_takes_the_version(members, own, others):
     members.own, members.others = own, others
-    with pytest.raises(KvshimError, match=pattern(wording("setup.settings_differ"))):
-        ordering.missed_changes(members.saved, is_changing=True)
-    assert ordering.missed_changes(members.saved, is_changing=False) is None
-
+    assert members.missed() is None
     members.settings = members.saved
-    _, plan = ordering.missed_changes(members.saved, is_changing=True)
+    _, plan = members.missed()
     assert (plan.shared_changes, plan.fetched_version) == ([], version(others))
+
+
+@pytest.mark.parametrize(("own", "others"), [("ab", "ac"), ("", "a"), ("", ""), ("a", "a")])
+@pytest.mark.parametrize("flag", ["backup-to", "backup-key-file"])
+def test_change_is_refused_while_it_could_undo_another(members, own, others, flag):
+    members.own, members.others = own, others
+    members.saved, members.settings = {**BUCKET, flag: "/var/own"}, BUCKET
+    with pytest.raises(KvshimError, match=pattern(wording("setup.settings_differ"))):
+        members.require_same_backups("notify-file")
+    members.require_same_backups(flag)  # as Ansible passes it on each member
+
+
+@pytest.mark.parametrize(("own", "others"), [("ab", "a"), ("a", "")])
+def test_second_change_need_not_wait_for_the_others(members, own, others):
+    members.own, members.others = own, others
+    members.require_same_backups("notify-file")
+
+
+def test_setup_without_a_change_tells_of_members_that_were_changed_apart(members):
+    def conflict():
+        return ordering.changed_apart(members.plan, ordering.other_members(members.plan))
+
+    members.own, members.others = "ab", "acd"
+    assert says(str(conflict()), wording("setup.settings_differ"))
+    members.others = "a"
+    assert conflict() is None
 
 
 def test_only_a_change_of_fetched_settings_is_counted(members):
@@ -148,6 +205,8 @@ def test_only_a_change_of_fetched_settings_is_counted(members):
     assert counted({}, "backup-keep"), "0.7.0 may have set it here, without effect on the others"
     members.own = "aK"
     assert counted({}, "backup-keep") is None
+    members.own = "aKb"
+    assert counted({}, "backup-keep"), "a member without a version takes only the last change's"
 
 
 def test_status_notes_only_members_whose_lower_counter_is_known():

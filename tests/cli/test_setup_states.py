@@ -5,7 +5,7 @@ import pytest
 from kvshim.base.errors import KvshimError
 from kvshim.cli.cluster.setup import command
 from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
-from kvshim.cli.cluster.setup.joining import check_before_joining
+from kvshim.cli.cluster.setup.joining import check_before_joining, has_been_member
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.cluster.setup.target import SetupTarget
 from kvshim.host.state import HostState
@@ -18,6 +18,7 @@ from tests.support.messages import pattern, wording
 OTHER_STORE, NO_NEW_CLUSTER = wording("setup.other_store"), wording("setup.no_new_cluster")
 HOLDS_CLUSTER, OWN_CLUSTER = wording("setup.holds_cluster"), wording("setup.own_cluster")
 CLONE = wording("join.is_first_node")
+VOTER = "192.0.2.1:2380"
 
 CELLS = {
     # setup; with --new-cluster; a join with another cluster's data, the first node's, or its own
@@ -74,14 +75,46 @@ def test_join_in_each_state(machine, state, column, began):
     machine.enter(state, began)
     token = token_for(machine, is_own=column > 2)
     expected = CELLS[state][column]
-    assert_gives(expected, lambda: check_before_joining(machine.config, token, replaces=False))
+    assert_gives(
+        expected, lambda: check_before_joining(machine.config, token, VOTER, replaces=False)
+    )
 
 
 def test_replacement_moves_the_data_by_itself(machine):
     machine.enter(HostState.NODE)
     assert (
-        check_before_joining(machine.config, token_for(machine, is_own=True), replaces=True) is None
+        check_before_joining(machine.config, token_for(machine, is_own=True), VOTER, replaces=True)
+        is None
     )
+
+
+def test_join_on_the_machine_that_printed_it_advises_no_removal(machine):
+    machine.enter(HostState.NODE)
+    token = token_for(machine, is_own=True)
+    with pytest.raises(KvshimError, match=pattern(wording("setup.inviting_member"))) as refusal:
+        check_before_joining(machine.config, token, "127.0.0.1:2380", replaces=False)
+    assert not any(step.command for step in refusal.value.steps)
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_refused_join_names_the_harmless_way_first_and_keeps_the_data_disk(machine, is_own):
+    machine.enter(HostState.NODE)
+    token = token_for(machine, is_own=is_own)
+    with pytest.raises(KvshimError) as refusal:
+        check_before_joining(machine.config, token, VOTER, replaces=False)
+    steps = refusal.value.steps
+    assert {step.condition for step in steps if step.loses} == {steps[-1].condition}
+    assert steps[0].condition != steps[-1].condition
+    assert steps[-1].text.endswith(f"--data-dir={machine.data_dir}")
+
+
+def test_replacement_on_a_trial_is_no_former_member(machine):
+    def was_member(*, is_own):
+        return has_been_member(machine.config, token_for(machine, is_own=is_own), replaces=True)
+
+    assert was_member(is_own=True)
+    machine.enter(HostState.NODE)
+    assert (was_member(is_own=True), was_member(is_own=False)) == (True, False)
 
 
 def test_prepared_store_is_refused_by_its_file(machine):

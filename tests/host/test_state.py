@@ -129,6 +129,13 @@ def test_status_does_not_warn_without_proof(machine, codes, files):
     assert codes() == []
 
 
+def test_kubeadm_behind_a_load_balancer_is_known_by_its_ca(machine):
+    machine.kind = "kubeadm"
+    ca = f"  - --etcd-cafile={machine.root}/etc/kubernetes/pki/kvshim/ca.crt\n"
+    machine.write({MANIFEST: kubeadm("https://192.0.2.9:2379")[MANIFEST] + ca})
+    assert machine.read().state is HostState.DATA_LOST
+
+
 def test_status_looks_only_as_root_and_at_a_node_of_setup(machine, codes, monkeypatch):
     machine.write(ON_SQLITE)
     machine.kind = ""

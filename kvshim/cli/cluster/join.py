@@ -108,9 +108,14 @@ def run(arguments: Sequence[str]) -> int:
     token = JoinToken.parse(_token_text(options))
     newcomer = _newcomer(config, find_host)
     if sets_up:
-        from kvshim.cli.cluster.setup.joining import check_before_joining, complete_join
+        from kvshim.cli.cluster.setup.joining import (
+            check_before_joining,
+            complete_join,
+            has_been_member,
+        )
 
-        check_before_joining(config, token, replaces=bool(options.replaces))
+        check_before_joining(config, token, options.address, replaces=bool(options.replaces))
+        was_member = has_been_member(config, token, replaces=bool(options.replaces))
     try:
         joined = _join(config, options, token, newcomer, sets_up=sets_up)
     except TokenUnusable as error:
@@ -119,7 +124,6 @@ def run(arguments: Sequence[str]) -> int:
             raise
         say(f"Warning: the token did not renew this node's certificate: {error}", file=sys.stderr)
         joined = None
-    is_new = joined is not None
     if joined is None:
         if (joined := Joined.load(config.data_dir)) is None:
             refuse_first_node(config.data_dir)
@@ -128,7 +132,7 @@ def run(arguments: Sequence[str]) -> int:
         say(f"Joined as member {joined.member_id:x}.", file=sys.stderr)
     flags = _start_flags(options.flags, config, joined) if joined else list(options.flags)
     if sets_up:
-        return complete_join(flags, options.address, joined, is_new=is_new)
+        return complete_join(flags, options.address, joined, was_member=was_member)
     if options.installs:
         service.install(flags, config.data_dir)
         service.warn_of_failing_backups(flags)

@@ -66,11 +66,6 @@ class Choices:
     dry_run: bool
 
     @property
-    def _is_first_run(self) -> bool:
-        """A later run keeps what the first has left off."""
-        return self.plan.saved.get("setup-for", "none") == "none"
-
-    @property
     def _is_new_destination(self) -> bool:
         return "backup-to" in self.plan.changed
 
@@ -79,7 +74,7 @@ class Choices:
         plan, settings = self.plan, self.plan.settings
         if self.no_backups:
             settings["backup-to"] = ""
-        elif self._is_first_run and not settings.get("backup-to"):
+        elif _is_first_run(plan) and not settings.get("backup-to"):
             settings["backup-to"] = _ask_for_destination()
         if not (url := settings.get("backup-to", "")):
             return
@@ -159,7 +154,7 @@ class Choices:
 
     def choose_recipients(self) -> None:
         """Raises `KvshimError`."""
-        plan, asks = self.plan, self._is_first_run and sys.stdin.isatty()
+        plan, asks = self.plan, asks_questions(self.plan)
         if failures := unusable_url_files(self.given):
             raise CommandUsageError("; ".join(failures))
         for flag, question in _URL_QUESTIONS.items():
@@ -167,6 +162,15 @@ class Choices:
                 plan.put_file(flag, read_text(Path(file)))
             elif asks and flag not in plan.settings and (url := _ask_for_url(flag, question)):
                 plan.put_file(flag, f"{url}\n")
+
+
+def asks_questions(plan: SetupPlan) -> bool:
+    return _is_first_run(plan) and sys.stdin.isatty()
+
+
+def _is_first_run(plan: SetupPlan) -> bool:
+    """A later run keeps what the first has left off."""
+    return plan.saved.get("setup-for", "none") == "none"
 
 
 def _show_key(key: str) -> None:

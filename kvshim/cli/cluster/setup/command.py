@@ -15,8 +15,8 @@ from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError, FilePath, run_command
 from kvshim.cli.cluster.setup import ordering, refusals
 from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
-from kvshim.cli.cluster.setup.choices import Choices, holds_backups
-from kvshim.cli.cluster.setup.completion import complete, described
+from kvshim.cli.cluster.setup.choices import Choices, asks_questions, holds_backups
+from kvshim.cli.cluster.setup.completion import complete, complete_fetch, described, say_fetched
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.cluster.setup.target import detected
 from kvshim.cli.output import outliving_reader, say
@@ -24,7 +24,7 @@ from kvshim.config import ClusterState, SetupFor
 from kvshim.config.environment import as_flags
 from kvshim.config.flag import Passing
 from kvshim.config.flag_tables import names_with
-from kvshim.config.managed_files import FETCHED_FLAGS, RETENTION_FLAGS
+from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, RETENTION_FLAGS
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.host import service_settings
 from kvshim.host.state import STATE_FLAG, Host
@@ -118,18 +118,23 @@ def _setup(
     host = Host.read(plan.config, plan.saved)
     action = _action(plan, host, new_cluster=new_cluster, fetches=bool(member))
     if action is SetupAction.CHANGE and not member:
-        is_changing = bool(chooses or given.keys() & FETCHED_FLAGS)
-        if missed := ordering.missed_changes(plan.saved, is_changing=is_changing):
-            _say_fetched(*missed, dry_run=dry_run)
+        others = ordering.other_members(plan)
+        if missed := ordering.missed_changes(plan.saved, others):
+            say_fetched(*missed, dry_run=dry_run)
             if dry_run and missed[1].shared_changes:
                 return 0
             if not dry_run:
-                missed[1].carry_out()
+                complete_fetch(missed[1])
                 plan = _plan(given)
+        if chooses or given.keys() & FETCHED_FLAGS or asks_questions(plan):
+            chosen = [*given, *["backup-to"] * no_backups, *[KEY_FLAG] * new_key]
+            ordering.require_same_backups(plan, others, chosen)
+        elif conflict := ordering.changed_apart(plan, others):
+            say(f"Warning: {conflict}")
     _choose_clients(plan, host, has_served=action is SetupAction.CHANGE)
     if member:
         ordering.fetch_into(plan, member, overwrites=overwrite)
-        _say_fetched(member, plan, dry_run=dry_run)
+        say_fetched(member, plan, dry_run=dry_run)
     else:
         choices = Choices(
             plan, given, no_backups, no_encryption, new_key, credentials_file, dry_run
@@ -169,12 +174,6 @@ def _action(plan: SetupPlan, host: Host, *, new_cluster: bool, fetches: bool) ->
     if action is SetupAction.FOUND_IF_TOLD and not new_cluster:
         raise refusals.no_new_cluster(host, plan.settings, plan.saved)
     return action
-
-
-def _say_fetched(address: str, plan: SetupPlan, *, dry_run: bool) -> None:
-    if changes := plan.shared_changes:
-        verb = "Without --dry-run, this would first fetch" if dry_run else "Fetching"
-        say(f"{verb} these changes from {address}:", *(f"  {change}" for change in changes))
 
 
 def _plan(given: Mapping[str, str]) -> SetupPlan:

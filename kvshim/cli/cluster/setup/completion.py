@@ -84,6 +84,20 @@ def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
     return checks.verdict(config, has_failed=bool(problems), awaits_others=bool(for_others))
 
 
+def say_fetched(address: str, plan: SetupPlan, *, dry_run: bool = False) -> None:
+    if changes := plan.shared_changes:
+        verb = "Without --dry-run, this would first fetch" if dry_run else "Fetching"
+        say(f"{verb} these changes from {address}:", *(f"  {change}" for change in changes))
+
+
+def complete_fetch(plan: SetupPlan) -> None:
+    """Carry out a plan that only fetches, before another one. Raises `KvshimError`."""
+    plan.carry_out()
+    if plan.changed.keys() & RETENTION_FLAGS:
+        checks.wait_for_data(plan.config)
+        say(*_retention_lines(plan))
+
+
 def _needs_certificate(config: Config, target: SetupTarget) -> bool:
     if not config.client_tls.uses_cluster_ca:
         return False

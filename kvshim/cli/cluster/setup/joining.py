@@ -8,21 +8,20 @@ from collections.abc import Sequence
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cancellation import run_cancellable
-from kvshim.cli.cluster.setup import refusals
+from kvshim.cli.cluster.setup import ordering, refusals
 from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
-from kvshim.cli.cluster.setup.completion import complete
+from kvshim.cli.cluster.setup.completion import complete, say_fetched
 from kvshim.cli.cluster.setup.fetching import adopt, fetch
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.output import outliving_reader
 from kvshim.cli.slow_destination import require_response
-from kvshim.cluster.joining.joiner import is_first_node, is_running_at
+from kvshim.cluster.joining.joiner import is_first_node, is_running_at, url_of
 from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.setup_messages import SetupRequest
 from kvshim.config import Config
-from kvshim.config.managed_files import FETCHED_FLAGS, RETENTION_FLAGS
+from kvshim.config.managed_files import RETENTION_FLAGS
 from kvshim.config.own_host import is_own_host
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
-from kvshim.config.settings_version import SettingsOrder, SettingsVersion
 from kvshim.config.url import parse_url
 from kvshim.host import service_settings
 from kvshim.host.state import Host
@@ -31,12 +30,12 @@ from kvshim.pki.tokens import JoinToken
 from raft.paths import is_dir
 
 
-def check_before_joining(config: Config, token: JoinToken, *, replaces: bool) -> None:
+def check_before_joining(config: Config, token: JoinToken, address: str, *, replaces: bool) -> None:
     """Raise `KvshimError` before the token is spent, if the join could not be completed."""
     host = Host.read(config, service_settings.saved_settings())
     action = ACTIONS[host.state].join
     if action in (SetupAction.JOIN_IF_OWN_DATA, SetupAction.REFUSE_BYPASSED) and not replaces:
-        _refuse_foreign_data(host, token)
+        _refuse_foreign_data(host, token, address)
     if action is SetupAction.REFUSE_OTHER_STORE:
         raise refusals.other_store(host)
     if action is SetupAction.REFUSE_BYPASSED:
@@ -51,7 +50,13 @@ def check_before_joining(config: Config, token: JoinToken, *, replaces: bool) ->
         )
 
 
-def _refuse_foreign_data(host: Host, token: JoinToken) -> None:
+def has_been_member(config: Config, token: JoinToken, *, replaces: bool) -> bool:
+    """Of the token's cluster. A member that has lost its data has no certificate to show it."""
+    pki = Pki.of(config.data_dir)
+    return pki.ca_fingerprint() == token.ca_fingerprint if pki.exists() else replaces
+
+
+def _refuse_foreign_data(host: Host, token: JoinToken, address: str) -> None:
     """The operator may have run `kvshim setup` here too, or cloned a member's machine."""
     pki = Pki.of(host.data_dir)
     if not pki.exists():
@@ -60,6 +65,8 @@ def _refuse_foreign_data(host: Host, token: JoinToken) -> None:
         raise refusals.own_cluster(host)
     if (joined := Joined.load(host.data_dir)) is None:
         if is_first_node(host.data_dir) and pki.node().holds(time.time()):  # else it may renew
+            if is_own_host(url_of(address).host):
+                raise refusals.inviting_member()
             raise refusals.clone(host, "the cluster's first node")
         return
     for url in map(parse_url, joined.peer_urls):
@@ -68,23 +75,24 @@ def _refuse_foreign_data(host: Host, token: JoinToken) -> None:
 
 
 def complete_join(
-    flags: Sequence[str], address: str, joined: Joined | None, *, is_new: bool
+    flags: Sequence[str], address: str, joined: Joined | None, *, was_member: bool
 ) -> int:
     """Set up a node that has joined through `address`, and return the exit code.
 
-    `is_new` is false if it had joined before, so that its settings may be newer than the others'.
+    `was_member` says that its settings are this cluster's, and so may be newer than the others'.
     """
     plan = SetupPlan(service_settings.saved_settings(), service_settings.settings_in(flags))
     voters = [
         url for m in (joined.members if joined else ()) if not m.learner for url in m.peer_urls
     ]
     reply = fetch(plan.config.data_dir, [address, *voters], SetupRequest())
-    order = SettingsVersion.read().compared_with(SettingsVersion.of(reply.changes))
-    if not is_new and order is SettingsOrder.AHEAD:
-        plan.settings |= {flag: plan.saved.get(flag, "") for flag in FETCHED_FLAGS}
+    if was_member and plan.saved:
+        ordering.fetch_again(plan, reply)
     else:
         adopt(plan, reply)
         # Where no member has such a flag, one that is left from another cluster would decide.
         plan.settings |= {flag: "" for flag in RETENTION_FLAGS if not reply.settings.get(flag)}
     with outliving_reader():
+        if was_member and plan.saved:
+            say_fetched(address, plan)
         return complete(plan, Host.read(plan.config, plan.saved), has_fetched=True)

@@ -16,7 +16,7 @@ from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.cluster.setup.fetching import peer_addresses
 from kvshim.config import SetupFor
-from kvshim.config.service_variables import SERVICE_BACKUP_DIR, VARIABLES
+from kvshim.config.service_variables import SERVICE_BACKUP_DIR, SERVICE_DATA_DIR, VARIABLES
 from kvshim.config.settings_version import VERSION_FILE
 from kvshim.host.distribution import UsedStore
 from kvshim.host.state import STATE_FLAG, Host, HostState
@@ -93,7 +93,14 @@ def no_new_cluster(
 
 def holds_cluster(host: Host) -> KvshimError:
     """For --new-cluster on a machine with data."""
-    again = shell("kvshim", "setup", "--for", host.kubernetes.kind.value, "--new-cluster")
+    again = shell(
+        "kvshim",
+        "setup",
+        "--for",
+        host.kubernetes.kind.value,
+        "--new-cluster",
+        *_data_dir_flag(host),
+    )
     start = Step("start the new one", again)
     afresh = [*_leave(host), *_reset(host), *_set_aside(host), start]
     steps = [
@@ -106,11 +113,11 @@ def holds_cluster(host: Host) -> KvshimError:
 def own_cluster(host: Host) -> KvshimError:
     """For a join with another cluster's data. After a restore, the settings and keys still hold."""
     steps = [
-        *under(
-            "if nothing needs that cluster",
-            [*_leave(host), *_reset(host), *_set_aside(host), _REPEAT],
-        ),
         *under("if the other one was restored from it", [*_data_aside(host), _REPEAT]),
+        *under(
+            "if it is only a trial",
+            [*_leave(host), *_reset(host), *_set_aside(host), _repeat_afresh(host)],
+        ),
     ]
     return KvshimError(
         "this machine already has a cluster of its own, so it has not joined"
@@ -119,11 +126,18 @@ def own_cluster(host: Host) -> KvshimError:
 
 def clone(host: Host, original: str) -> KvshimError:
     """For a join with the data of a member of the same cluster."""
-    steps = under("if this machine is its clone", [*_reset(host), *_set_aside(host), _REPEAT])
     keep = Step("keep its data, and run this on the new machine", condition="if it is the original")
+    afresh = [*_reset(host), *_set_aside(host), _repeat_afresh(host)]
     return KvshimError(
         f"{host.data_dir} has the data of {original}, so this machine has not joined"
-    ).with_advice([*steps, keep])
+    ).with_advice([keep, *under("if this machine is its clone", afresh)])
+
+
+def inviting_member() -> KvshimError:
+    """For a join on the machine whose address it names."""
+    return KvshimError("this is the machine that printed the command").with_advice(
+        [Step("run it on the new machine")]
+    )
 
 
 def _keeps_data_elsewhere(host: Host) -> KvshimError:
@@ -157,6 +171,16 @@ def _set_aside(host: Host) -> list[Step]:
     moves = " && ".join(map(_move_aside, paths))
     rest = Step("move its settings, keys and local backups aside", moves)
     return [*_data_aside(host), *([rest] if paths else [])]
+
+
+def _repeat_afresh(host: Host) -> Step:
+    flag = _data_dir_flag(host)
+    return Step(f"{_REPEAT.text} with {shell(*flag)}") if flag else _REPEAT
+
+
+def _data_dir_flag(host: Host) -> list[str]:
+    """Once the settings are set aside, the data would go to another disk."""
+    return [] if host.data_dir == SERVICE_DATA_DIR else [f"--data-dir={host.data_dir}"]
 
 
 def _move_aside(path: Path) -> str:
