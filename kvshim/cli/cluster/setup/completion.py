@@ -9,6 +9,7 @@ from typing import Final
 from kvshim.admin.calls import BACKUP_SETTINGS, Empty
 from kvshim.admin.status import NodeStatus
 from kvshim.base.text import duration_flag
+from kvshim.cli import after_stop
 from kvshim.cli.admin_options import node_at
 from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cluster.setup import certificate, checks
@@ -37,6 +38,7 @@ def described(plan: SetupPlan, host: Host) -> Iterator[str]:
     """The files that `complete` would write."""
     config, target = plan.config, SetupTarget(host)
     yield from plan.described()
+    yield from after_stop.described(config.setup_for)
     if _needs_certificate(config, target):
         yield from map(str, target.files)
     if file := target.settings_file(config):
@@ -50,6 +52,7 @@ def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
     config, target, was_node = plan.config, SetupTarget(host), host.state is HostState.NODE
     needs_certificate = _needs_certificate(config, target)
     plan.carry_out()
+    after_stop.install(config.setup_for)
     status = checks.wait_for_data(config)
     if needs_certificate:
         certificate.issue(target.files, config.data_dir, _voters(status))
