@@ -12,7 +12,9 @@ from conformance.real_cluster.base_disk import base_disk
 from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.story import Options, Story
 
-pytest.register_assert_rewrite("conformance.real_cluster.production")
+pytest.register_assert_rewrite(
+    "conformance.real_cluster.production", "conformance.real_cluster.member_down"
+)
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

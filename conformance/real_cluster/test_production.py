@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from conformance.distributions.k3s_bootstrap import K3S, NEWER_FILES, OTHER_TOKEN
-from conformance.real_cluster import host, production
+from conformance.real_cluster import host, member_down, production
 from conformance.real_cluster.bare_disk import LEDGER_KUBECONFIG, bare_disk
 from conformance.real_cluster.blocks import block
 from conformance.real_cluster.lab import API_SERVERS, Lab
@@ -272,10 +272,11 @@ def uninstall(lab):
     production.check_objects(lab, [lab[1], lab[3]])
 
 
-def tell(story: Story, destination: str, *steps) -> None:
+def tell(story: Story, destination: str, *steps, alone=()) -> None:
+    """The steps `alone` come before the second machine joins."""
     story.lab.notes["destination"] = destination
     try:
-        story.run(boot, first_machine, second_and_third, read_status, *steps)
+        story.run(boot, first_machine, *alone, second_and_third, read_status, *steps)
     finally:
         production.save_transcript(story.lab, story.name)
 
@@ -293,3 +294,16 @@ def test_production_share(story):
 @pytest.mark.nightly(part="real-cluster-production")
 def test_production_local(story):
     tell(story, LOCAL, check, lose_machines_and_restore, check, uninstall)
+
+
+@pytest.mark.nightly(part="real-cluster-production")
+def test_production_member_down(story):
+    tell(
+        story,
+        LOCAL,
+        member_down.set_up_older_node,
+        member_down.upgrade_and_stop_twice,
+        member_down.lose_majority,
+        member_down.queue_behind_endless_start,
+        alone=[member_down.stop_single_server],
+    )
