@@ -21,6 +21,7 @@ UNSEEDED = re.compile(
 )
 UNSEEDED_IN_GO = re.compile(r"\brand\.(?!New)\w+\(")
 EXEMPT = {
+    "conformance/distributions/k3s_bootstrap.py": "each installation needs another token",
     "conformance/real_cluster/hosted.py": "passwords",
     "tests/system/backup_months/world.py": "it replaces secrets.randbits by a seeded generator",
     "tests/system/cluster/namespaces.py": "concurrent runs need different subnets",
