@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from kvshim.cli import after_stop
+from kvshim.cli.main import main
 from kvshim.config import SetupFor, service_variables
 from kvshim.host import distributions, service_state
 from kvshim.host.unit_state import UnitState
@@ -191,6 +192,11 @@ def test_drop_in_is_written_once_and_only_for_k3s(machine, drop_in):
 
     assert [line[2:] for line in shown] == drop_in.read_text().splitlines()
     assert list(after_stop.described(SetupFor.K3S)) == []
+
+
+def test_command_that_installed_drop_ins_name_exists(monkeypatch):
+    monkeypatch.setattr(after_stop, "run", lambda arguments: 7)
+    assert main(["after-stop"]) == 7
 
 
 @pytest.mark.long
