@@ -92,6 +92,8 @@ MOVED: Final = {
     "kvshim.log_console": "kvshim.logs.console",
     "kvshim.log_output": "kvshim.logs.output",
     "kvshim.logrotate": "kvshim.logs.rotation",
+    "kvshim.migration.settings": "kvshim.host.foreign_settings",
+    "kvshim.migration.units": "kvshim.host.units",
     "kvshim.store.exchange.saved_store": "kvshim.recovery.offline.new_cluster",
     "kvshim.store.backend.database_sync": "kvshim.store.backend.sqlite_file",
     **{
