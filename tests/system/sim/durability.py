@@ -15,6 +15,7 @@ from raft.core.log import LogView
 from raft.core.replica import Replica
 from raft.core.types import NO_INDEX
 from raft.interface import Index, Term
+from raft.types import NOBODY
 from tests.system.sim.safety import Unsafe
 
 
@@ -82,6 +83,10 @@ def _promise_of(m: msg.Message, r: Replica) -> Promise | None:
         case msg.AppendResponse():
             is_known = r.term == m.term and m.index >= r.log.first_index - 1
             return Promise(index=m.index, entry_term=r.log.term_at(m.index) if is_known else None)
+        case msg.VoteRequest() if r.term == m.term and r.leader not in (NOBODY, m.sender):
+            # The term's leader reached the candidate before its disk had answered, and may have
+            # replaced its entries in the same transaction. It counts no votes in this term.
+            return Promise(vote=m.sender)
         case msg.VoteRequest():
             return Promise(m.sender, m.last_index, m.last_term)  # ADR 0007
         case msg.VoteResponse():
