@@ -50,6 +50,9 @@ START_SECONDS_MAX: Final = 5.0
 OPEN_SECONDS: Final = 12.0
 """The leader is told of a destination that takes longer to open. Less than `KNOWN_SECONDS`."""
 
+TIMELINE_SECONDS_MAX: Final = 20.0
+"""How long `backup now` waits for the sender's timeline before it begins its own."""
+
 FLUSH_SECONDS_MAX: Final = 2.5
 """How long a shutdown waits for the last changes to be sent."""
 
@@ -255,10 +258,8 @@ class BackupSender:
                 " delete it; finish the upgrade first"
             )
         if self.progress.position is None:
-            # A member that has just joined cannot find the sender's position in its own log, and
-            # would begin a second timeline.
             await self._destination.open()
-            await self.ask_for_assignment()
+            await self._wait_for_timeline()
         return await self.full_backups.make(pin)
 
     async def prune(self, *, dry_run: bool) -> PruneReply:
@@ -278,6 +279,18 @@ class BackupSender:
     def _require_data(self) -> None:
         if not self._host.can_send():
             raise KvshimError("this member has no valid copy of the data: use a healthy voter")
+
+    async def _wait_for_timeline(self) -> None:
+        """Wait for the sender's position, or to become the sender.
+
+        Otherwise this member would begin a second timeline, if it has just joined and cannot find
+        that position in its own log, or if the sender is just beginning the first.
+        """
+        deadline = self._clock.now() + TIMELINE_SECONDS_MAX
+        await self.ask_for_assignment()
+        while not (self.progress.position or self.sends) and self._clock.now() < deadline:
+            await asyncio.sleep(TICK_SECONDS)
+            await self.ask_for_assignment()
 
     async def _report_slow_opening(self) -> None:
         """Tell the leader if the destination is slow to open.

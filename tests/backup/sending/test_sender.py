@@ -15,12 +15,13 @@ from kvshim.backup.layout import catalog
 from kvshim.backup.layout.encryption import AgeCipher, KeyFileError, Keyring, read_keyring
 from kvshim.backup.layout.names import TimelineName
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
-from kvshim.backup.sending import full_backups, housekeeping, resuming, sender
+from kvshim.backup.sending import full_backups, housekeeping, resuming, sender, sender_assignment
 from kvshim.backup.sending.change_sender import PENDING_BYTES_MAX
 from kvshim.backup.sending.sender_assignment import Assignment, SenderAssignment
 from kvshim.backup.work import copier
 from kvshim.backup.work.jobs import UploadJob
 from kvshim.base.errors import KvshimError
+from kvshim.logs import LogEvent
 from raft.core.types import Compacted
 from raft.interface import Index, ProposalDropped
 from tests.support.backup_senders import Member, newest, settled
@@ -126,6 +127,27 @@ async def test_member_that_has_just_joined_adds_its_copy_to_the_senders_timeline
 
     (timeline,) = await pair.timelines()
     assert timeline.full_backups[-1].index == pair.source.index
+
+
+async def test_members_asked_for_copies_in_a_clusters_first_second_share_one_timeline(
+    pair, monkeypatch
+):
+    monkeypatch.setattr(sender_assignment, "GATHER_SECONDS", 0.5)
+    await pair.member.kill()
+    files = await pair.source.place.files("")
+    await pair.source.place.delete([file.name for file in files if "/" in file.name])
+    place, assignment = pair.member.place, SenderAssignment(1, pair.member.now)
+    members = [Member(number, pair.source, place, assignment) for number in (2, 3, 4)]
+    for member in members:
+        member.start()
+    try:
+        done = await asyncio.gather(*(member.sender.back_up_now() for member in members))
+    finally:
+        await asyncio.gather(*(member.kill() for member in members))
+
+    assert all(each.verified for each in done)
+    events = [event for member in members for event, _ in member.logger.lines]
+    assert events.count(LogEvent.BACKUP_TIMELINE) == 1
 
 
 async def test_verified_backup_of_another_member_ends_the_senders_warning(pair, tmp_path):
