@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import getpass
 import os
 import re
 import sys
@@ -17,19 +16,24 @@ from kvshim.backup.destination.opening import open_to_read
 from kvshim.backup.layout.catalog import clusters
 from kvshim.backup.layout.encryption import keys_in, new_backup_key
 from kvshim.backup.layout.names import cluster_named
-from kvshim.base.errors import KvshimError, os_errors_as
+from kvshim.base.errors import os_errors_as
 from kvshim.base.text import duration_flag
 from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError, node_at
 from kvshim.cli.backup_source import folder_of, read_keys
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.cluster.setup.plan import SetupPlan, read_text
+from kvshim.cli.destination_questions import (
+    KEY_ID,
+    ask,
+    ask_for_destination,
+    ask_for_s3_credentials,
+)
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
 from kvshim.cli.service_urls import unusable_url_files
 from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.operator.admin_socket import AdminError
-from kvshim.config.backup_url import check_backup_url
 from kvshim.config.flag_tables import BY_NAME
 from kvshim.config.managed_files import (
     KEY_FLAG,
@@ -38,14 +42,11 @@ from kvshim.config.managed_files import (
     credentials_for,
 )
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR, service_variables, variables_in
-from kvshim.host import service_settings
 from kvshim.inspection.scratch import scratch_dir
 from raft.paths import exists, is_dir
 
 LOCAL_RETENTION: Final = {"backup-keep": "24h", "backup-keep-daily": "168h"}
 """For a new cluster whose backups share the disk with its pods."""
-
-_KEY_ID: Final = "AWS_ACCESS_KEY_ID"
 
 _URL_QUESTIONS: Final = {
     "notify-file": "Where should messages go? For the ntfy app, give ntfys://ntfy.sh/TOPIC",
@@ -75,7 +76,7 @@ class Choices:
         if self.no_backups:
             settings["backup-to"] = ""
         elif _is_first_run(plan) and not settings.get("backup-to"):
-            settings["backup-to"] = _ask_for_destination()
+            settings["backup-to"] = ask_for_destination()
         if not (url := settings.get("backup-to", "")):
             return
         if is_new_cluster and folder_of(url) == SERVICE_BACKUP_DIR:
@@ -114,8 +115,8 @@ class Choices:
                 )
         elif self._is_new_destination:
             new = of_shell
-            if url.startswith("s3://") and sys.stdin.isatty() and _KEY_ID not in of_shell:
-                new = credentials_for(url, _ask_for_s3_credentials(saved | of_shell))
+            if url.startswith("s3://") and sys.stdin.isatty() and KEY_ID not in of_shell:
+                new = credentials_for(url, ask_for_s3_credentials(saved | of_shell))
         if new:
             self.plan.put_credentials(new)
         for name in of_shell:
@@ -188,49 +189,8 @@ def _show_key(key: str) -> None:
     confirm("confirm that you have saved it", "nothing was changed, and that key will not be used")
 
 
-def _ask(question: str, default: str) -> str:
-    try:
-        return input(f"{question} [{default}]: ").strip()
-    except EOFError:
-        raise KvshimError("no answer was given, so nothing was changed") from None
-
-
-def _ask_for_destination() -> str:
-    while sys.stdin.isatty():
-        question = "Where should backups go? Give a share's folder or s3://BUCKET/PATH"
-        if not (url := _ask(question, "this machine")):
-            break
-        try:
-            check_backup_url(url)
-            if "://" not in url and not url.startswith("/"):
-                raise ValueError("a folder must begin with /")
-        except ValueError as reason:
-            say(f"That is not a destination: {reason}.")
-        else:
-            return service_settings.absolute("backup-to", url)
-    return str(SERVICE_BACKUP_DIR)
-
-
-def _ask_for_s3_credentials(known: Mapping[str, str]) -> dict[str, str]:
-    """An empty answer keeps what is `known`."""
-    answers = dict(known)
-
-    def ask(name: str, question: str, unset: str) -> str:
-        if answer := _ask(question, known.get(name, unset)):
-            answers[name] = answer
-        return answer
-
-    ask("AWS_ENDPOINT_URL", "S3 endpoint, such as https://minio.example.com:9000", "Amazon")
-    if "AWS_ENDPOINT_URL" not in answers:
-        ask("AWS_REGION", "Region", "us-east-1")
-    if ask(_KEY_ID, "Access key ID", "this machine's role in its cloud"):
-        answers["AWS_SECRET_ACCESS_KEY"] = getpass.getpass("Secret access key: ").strip()
-        answers.pop("AWS_SESSION_TOKEN", None)
-    return answers
-
-
 def _ask_for_url(flag: str, question: str) -> str:
-    while url := _ask(question, "none"):
+    while url := ask(question, "none"):
         with scratch_dir() as scratch:
             (file := scratch / "answer").write_text(url)
             if not (failures := unusable_url_files({flag: str(file)})):
