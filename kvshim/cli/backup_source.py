@@ -84,7 +84,8 @@ class BackupSource:
         the folder hangs."""
         if url is not None:
             require_response(url)
-            return cls(url, key_files)
+            use_service_credentials()
+            return cls(url, key_files or service_key_files())
         directory = data_dir()
         try:
             node = node_at(directory).call(BACKUP_SETTINGS, Empty())
@@ -121,7 +122,6 @@ class BackupSource:
             f" {redacted_url(url)}",
             file=sys.stderr,
         )
-        use_service_credentials(directory)
         keys = _with_own_key(key_files, service_setting("backup-key-file"))
         return cls.of(url, keys, data_dir)
 
@@ -209,9 +209,19 @@ async def nearby_backups(url: str) -> str:
     return f": did you mean {' or '.join(map(shell, found))}?" if found else ""
 
 
-def use_service_credentials(data_dir: Path) -> None:
-    """For the service's data directory, take its object store settings, unless some are set."""
-    if not is_service_data_dir(data_dir):
+def service_key_files() -> list[Path]:
+    """The service's key file, if this user may read it."""
+    file = service_setting("backup-key-file")
+    return [Path(file)] if file and os.access(file, os.R_OK) else []
+
+
+def use_service_credentials(data_dir: Path | None = None) -> None:
+    """Take the service's settings for each object store for which the shell has none.
+
+    They are taken as a set, so its credentials go only to its endpoint. `data_dir` may be that of
+    another node, which has other settings.
+    """
+    if data_dir is not None and not is_service_data_dir(data_dir):
         return
     for prefix in _CLOUD_PREFIXES:
         if not any(name.startswith(prefix) for name in os.environ):

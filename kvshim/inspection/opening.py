@@ -9,12 +9,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from kvshim.admin.calls import BACKUP_SETTINGS, BackupSettings, Empty
+from kvshim.admin.calls import BACKUP_SETTINGS, Empty
 from kvshim.advice.findings import with_procedure
 from kvshim.backup.layout.encryption import keys_in
 from kvshim.base.errors import KvshimError, Outdated
 from kvshim.base.progress import Progress, no_progress
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
+from kvshim.config.service_variables import is_service_data_dir, service_setting
 from kvshim.inspection.backups_source import BackupsSource, OwnCluster
 from kvshim.inspection.joined_source import JoinedSource
 from kvshim.inspection.node_notes import NodeNotes
@@ -76,29 +77,32 @@ def describe_backups(data_dir: Path, url: str) -> str:
 def _open_own_backups(data_dir: Path, backups: BackupOptions) -> BackupsSource:
     url, key_files = backups.url, list(backups.key_files)
     if not url:
-        node = _backup_settings(data_dir)
-        url = node.url
-        if node.key_file and (not key_files or exists(Path(node.key_file))):
-            key_files.append(Path(node.key_file))
+        url, key_file = _backup_settings(data_dir)
+        if key_file and (not key_files or exists(Path(key_file))):
+            key_files.append(Path(key_file))
     cluster = backups.cluster or _cluster_in(data_dir)
     return BackupsSource(url, keys_in(key_files), cluster, backups.progress)
 
 
-def _backup_settings(data_dir: Path) -> BackupSettings:
+def _backup_settings(data_dir: Path) -> tuple[str, str]:
+    """The node's destination and key file."""
     member = read_member(data_dir)
     if member is not None and member.began is Began.CACHE:
         raise KvshimError(
             "a front end makes no backups; pass a snapshot of that time in --from, if you have one"
         )
     try:
-        return AdminClient(data_dir / SOCKET_NAME, _CALL_SECONDS_MAX).call(BACKUP_SETTINGS, Empty())
+        node = AdminClient(data_dir / SOCKET_NAME, _CALL_SECONDS_MAX).call(BACKUP_SETTINGS, Empty())
     except NoAnswer:
+        if is_service_data_dir(data_dir) and (url := service_setting("backup-to")):
+            return url, service_setting("backup-key-file")
         raise KvshimError(
             "only a running node can name its backup destination; if it has one, pass it in"
             " --backups"
         ) from None
     except AdminError as error:
         raise KvshimError(f"{error}, or pass the backup destination in --backups") from None
+    return node.url, node.key_file
 
 
 def _cluster_in(data_dir: Path) -> OwnCluster:

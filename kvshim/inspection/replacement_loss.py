@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -19,6 +19,8 @@ from typing import Final
 from kvshim.admin.calls import COMMIT, Empty
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
+from kvshim.inspection.kubernetes.values import Decoder
+from kvshim.inspection.kubernetes.volumes import is_retained
 from kvshim.inspection.scratch import scratch_dir
 from kvshim.inspection.source import Selection, consistently
 from kvshim.inspection.store_source import StoreState
@@ -66,6 +68,8 @@ class ReplacementLoss:
     """The new store had this node's keys before its later writes. Added keys are not counted."""
     doubt: str
     """Why the node may have writes that were not compared; empty if it has none."""
+    unretained: Sequence[str] = ()
+    """The PersistentVolumes that would lose the reclaim policy Retain."""
 
 
 def replacement_loss(data_dir: Path, new_store: Path) -> ReplacementLoss:
@@ -92,14 +96,17 @@ def _compare(data_dir: Path, new_store: Path) -> ReplacementLoss:
         has_revision = oldest <= revision < newest
         is_continued = has_revision and not any(_differences(state, StoreState(new, revision)))
         effects: dict[Effect, AffectedKeys] = {}
-        for key, effect in _differences(state, StoreState(new, newest)):
+        unretained = []
+        for key, effect, values in _differences(state, StoreState(new, newest)):
             if is_continued and effect is Effect.ADDED:
                 continue
+            if effect is Effect.CHANGED and _loses_retain(key, *values):
+                unretained.append(key.rpartition(b"/")[2].decode(errors="backslashreplace"))
             affected = effects.setdefault(effect, AffectedKeys())
             affected.count += 1
             if affected.count <= EXAMPLES_MAX:
                 affected.examples.append(key)
-        return ReplacementLoss(revision, newest, effects, is_continued, doubt)
+        return ReplacementLoss(revision, newest, effects, is_continued, doubt, unretained)
 
 
 def _commit_if_following(data_dir: Path) -> bool:
@@ -155,8 +162,17 @@ def _copy_log(store: Path, scratch: Path) -> Path:
     return scratch / RAFT_NAME
 
 
-def _differences(own: StoreState, new: StoreState) -> Iterator[tuple[bytes, Effect]]:
-    """Compares values, since two histories use the same revisions for different writes."""
+def _loses_retain(key: bytes, own: bytes, new: bytes) -> bool:
+    if not key.rpartition(b"/")[0].endswith(b"/persistentvolumes"):
+        return False
+    return is_retained(Decoder().decode(key, own)) and not is_retained(Decoder().decode(key, new))
+
+
+def _differences(own: StoreState, new: StoreState) -> Iterator[tuple[bytes, Effect, list[bytes]]]:
+    """Each key that differs, with its values, the node's first.
+
+    Compares values, since two histories use the same revisions for different writes.
+    """
     rows = heapq.merge(
         ((pair.key, pair.value, Effect.REMOVED) for pair in own.objects(Selection())),
         ((pair.key, pair.value, Effect.ADDED) for pair in new.objects(Selection())),
@@ -165,6 +181,6 @@ def _differences(own: StoreState, new: StoreState) -> Iterator[tuple[bytes, Effe
     for key, sides in groupby(rows, key=lambda row: row[0]):
         (_, value, if_alone), *other = sides
         if not other:
-            yield key, if_alone
+            yield key, if_alone, [value]
         elif other[0][1] != value:
-            yield key, Effect.CHANGED
+            yield key, Effect.CHANGED, [value, other[0][1]]

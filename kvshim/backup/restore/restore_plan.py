@@ -7,7 +7,7 @@ is the store's only user.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -37,6 +37,7 @@ from kvshim.backup.restore.restore_selection import (
     first_manifest,
     highest_revision,
     named,
+    related,
 )
 from kvshim.backup.restore.restore_target import (
     RestoreTarget,
@@ -319,11 +320,15 @@ class RestorePlan:
 
 
 async def plan_restore(
-    destination: Destination, wanted: RestorePoint, keys: Keyring
+    destination: Destination, wanted: RestorePoint, keys: Keyring, own_ids: Collection[int] = ()
 ) -> RestorePlan:
-    """Plan a restore. Raises `KvshimError`."""
+    """Plan a restore. With `own_ids`, only those clusters and their relatives are candidates.
+
+    Raises `KvshimError`.
+    """
     histories = await read_histories(destination)
-    target = await _target(destination, histories, wanted, keys)
+    candidates = related(histories, own_ids) if own_ids else histories
+    target = await _target(destination, candidates, wanted, keys)
     if target.missing and not wanted.allow_missing:
         raise IncompleteBackup(target.missing, target.time_ms, target.index)
     starts = _starts(target)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from kvshim.backup.destination.destinations import Destination, DestinationError
 from kvshim.backup.layout.catalog import FullBackup, Timeline, with_full_backups
-from kvshim.backup.layout.histories import History, not_replaced, replaced_by
+from kvshim.backup.layout.histories import History, not_replaced, relatives, replaced_by
 from kvshim.backup.layout.manifest import Manifest, manifest_of
 from kvshim.backup.layout.times import format_start, format_time
 from kvshim.base.errors import KvshimError
@@ -42,6 +42,18 @@ def named(histories: Sequence[History], label: str) -> list[History]:
             f"there is no backup of cluster {label}; clusters with backups: {there}"
         )
     return chosen
+
+
+def related(histories: Sequence[History], cluster_ids: Collection[int]) -> list[History]:
+    """The histories of these clusters, and their relatives. Raises `BackupNotFound` for none."""
+    own = [history for history in histories if history.cluster_id in cluster_ids]
+    family = {other for history in own for other in relatives(history, histories)}
+    if histories and not family:
+        raise BackupNotFound(
+            "there is no backup of this node's cluster; to restore another, pass it in --cluster: "
+            + ", ".join(history.label for history in histories)
+        )
+    return [history for history in histories if history in family]
 
 
 async def choose(

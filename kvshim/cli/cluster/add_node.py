@@ -22,6 +22,7 @@ from kvshim.cli.admin_options import (
     data_dir_to_change,
     node_at,
 )
+from kvshim.cli.cluster.replaced_clusters import replacing_options
 from kvshim.cli.distributions import added_node_lines
 from kvshim.cli.output import say
 from kvshim.cluster.membership.joined import JOINED_NAME
@@ -80,7 +81,9 @@ def run(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
         service_settings.is_installed() and data_dir.resolve() == service_data_dir().resolve()
     )
     by_setup = " --setup-for=" in answer.command and " --install-service" in answer.command
-    say(service.as_root(answer.command) if by_setup else answer.command)
+    options = replacing_options(data_dir) if by_setup and not (renew or replace) else []
+    command = " ".join([answer.command, *options])
+    say(service.as_root(command) if by_setup else command)
     minutes = max(1, round((answer.expires_ms / 1000 - time.time()) / 60))
     where = "on that member, with its --data-dir" if renew else "on the node to add"
     if replace:

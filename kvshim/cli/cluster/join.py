@@ -22,6 +22,7 @@ from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.become_node import become_node
 from kvshim.cli.cancellation import run_cancellable
+from kvshim.cli.cluster.replaced_clusters import REPLACE_CLUSTER, parse_cluster_ids
 from kvshim.cli.commands import Option, Syntax
 from kvshim.cli.output import say
 from kvshim.cluster.joining.joiner import (
@@ -68,6 +69,13 @@ SYNTAX = Syntax(
             " prints this option.",
             "ID",
         ),
+        Option(
+            (REPLACE_CLUSTER,),
+            "If this machine has the data of one of these clusters, ask, stop its services, and"
+            " move that data aside. `kvshim restore` prints this option.",
+            "ID,…",
+        ),
+        Option(("--yes",), f"With {REPLACE_CLUSTER}: do not ask."),
         Option(("--install-service",), "Start the node as a systemd service. Needs root."),
         Option(("--no-start",), "Join, and print the command that starts the node."),
     ),
@@ -88,6 +96,8 @@ class _JoinOptions:
     installs: bool
     flags: tuple[str, ...]
     replaces: int
+    old_clusters: frozenset[int]
+    yes: bool
 
 
 def run(arguments: Sequence[str]) -> int:
@@ -95,6 +105,11 @@ def run(arguments: Sequence[str]) -> int:
     options = _parse(arguments)
     flags = _with_environment(options.flags, os.environ)
     sets_up = options.installs and parse_arguments(flags).settings.text("setup-for") != "none"
+    if options.old_clusters and (options.replaces or not sets_up):
+        raise CommandUsageError(
+            f"{REPLACE_CLUSTER} needs --install-service and --setup-for, and cannot be used with"
+            " --replace: run the whole command that was printed"
+        )
     if options.installs:
         flags = service_settings.with_service_settings(flags)
     elif options.replaces:
@@ -108,13 +123,17 @@ def run(arguments: Sequence[str]) -> int:
     token = JoinToken.parse(_token_text(options))
     newcomer = _newcomer(config, find_host)
     if sets_up:
+        from kvshim.cli.cluster.setup import old_cluster
         from kvshim.cli.cluster.setup.joining import (
             check_before_joining,
             complete_join,
             has_been_member,
         )
 
-        check_before_joining(config, token, options.address, replaces=bool(options.replaces))
+        moves = old_cluster.is_held(config.data_dir, options.old_clusters)
+        check_before_joining(config, token, options.address, replaces=moves or options.replaces > 0)
+        if moves:
+            old_cluster.set_aside(config, token, options.address, asks=not options.yes)
         was_member = has_been_member(config, token, replaces=bool(options.replaces))
     try:
         joined = _join(config, options, token, newcomer, sets_up=sets_up)
@@ -190,7 +209,7 @@ def _with_environment(flags: Sequence[str], environ: MutableMapping[str, str]) -
 
 def _parse(arguments: Sequence[str]) -> _JoinOptions:
     address, token_file, starts, installs, flags = "", "", True, False, []
-    rest, replaces = list(arguments), 0
+    rest, replaces, old_clusters, yes = list(arguments), 0, frozenset[int](), False
     if rest and not rest[0].startswith("-"):
         address = rest.pop(0)
     while "#" in address and rest and not rest[0].startswith("-"):
@@ -204,6 +223,10 @@ def _parse(arguments: Sequence[str]) -> _JoinOptions:
             token_file = value if equals else rest.pop(0)
         elif name == "--replace":
             replaces = _member_id(value if equals or not rest else rest.pop(0))
+        elif name == REPLACE_CLUSTER:
+            old_clusters = parse_cluster_ids(value if equals or not rest else rest.pop(0))
+        elif argument == "--yes":
+            yes = True
         elif argument == "--no-start":
             starts = False
         elif argument == "--install-service":
@@ -220,7 +243,9 @@ def _parse(arguments: Sequence[str]) -> _JoinOptions:
     if installs and not starts:
         raise CommandUsageError("--install-service and --no-start cannot be used together")
     url_of(address)
-    return _JoinOptions(address, token, token_file, starts, installs, tuple(flags), replaces)
+    return _JoinOptions(
+        address, token, token_file, starts, installs, tuple(flags), replaces, old_clusters, yes
+    )
 
 
 def _member_id(text: str) -> int:

@@ -8,7 +8,6 @@ Backups of `--backup-to` are selected by time and restored as a whole member
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from pathlib import Path
@@ -22,17 +21,17 @@ from kvshim.cli.backup_source import (
     folder_of,
     holds_backups,
     refuse_backup_file,
+    service_key_files,
     use_service_credentials,
 )
 from kvshim.cli.become_node import become_node
 from kvshim.cli.cancellation import run_cancellable
-from kvshim.cli.data import import_data
+from kvshim.cli.data import import_data, restore_guided
 from kvshim.cli.data.damaged_source import naming_the_way_out, restore_file
 from kvshim.cli.data.restore_choice import (
     Choice,
     choice_options,
     describe,
-    say_restored,
     warn_if_alive,
 )
 from kvshim.cli.data.restore_flags import (
@@ -42,11 +41,13 @@ from kvshim.cli.data.restore_flags import (
     given_flags,
     rehearsal_flags,
     unused_ports,
-    with_old_clients,
-    with_old_name,
+    with_backups,
+    with_old_flags,
     with_old_settings,
     with_rehearsal_ports,
 )
+from kvshim.cli.data.restore_guided import IN_PLACE, GuidedRestore
+from kvshim.cli.data.restore_member import make_member, new_member, peer_address
 from kvshim.cli.data.restore_preview import preview_backups, preview_file
 from kvshim.cli.data.restore_steps import (
     by_hand_lines,
@@ -56,32 +57,29 @@ from kvshim.cli.data.restore_steps import (
     start_lines,
 )
 from kvshim.cli.output import outliving_reader, say
-from kvshim.cli.progress import SuccessiveBars
+from kvshim.cli.service import is_hidden
 from kvshim.cli.slow_destination import require_response
-from kvshim.cluster.membership.detected_address import flags_name_host
 from kvshim.cluster.membership.own_address import peer_url
-from kvshim.cluster.operator.newest_data import AFTER_A_PAIR
 from kvshim.config.environment import given_variables
-from kvshim.config.joiner_flags import advertised
-from kvshim.config.own_host import own_host
-from kvshim.config.url import Url, parse_url, parse_urls
+from kvshim.config.service_variables import SERVICE_BACKUP_DIR, service_data_dir, service_setting
+from kvshim.config.url import Url
 from kvshim.node.importing.in_place import InPlaceRequest, is_in_place
-from kvshim.node.startup.restored_peers import needs_own_ca, peer_urls_by_flags
+from kvshim.node.startup.restored_peers import needs_own_ca
 from kvshim.recovery.offline.import_staging import check_unoccupied
 from kvshim.recovery.offline.replacing import replacing
 from kvshim.recovery.offline.restored_member import (
     NewMember,
     OldCluster,
-    RestoredMember,
     mark_rehearsal,
-    restore,
 )
 from kvshim.recovery.offline.second_writer import ALLOW_RUNNING, RestoreSource
 from kvshim.store.backend.datadir import RAFT_NAME
 from raft.paths import exists, is_file
 
 
-def _read_stdin(context: click.Context, _parameter: click.Parameter, source: str) -> str:
+def _read_stdin(
+    context: click.Context, _parameter: click.Parameter, source: str | None
+) -> str | None:
     """For -, a temporary file that lasts as long as the command."""
     if source != "-" or context.resilient_parsing:
         return source
@@ -92,14 +90,24 @@ def _read_stdin(context: click.Context, _parameter: click.Parameter, source: str
 @click.option(
     "--from",
     "source",
-    required=True,
     metavar="URL|FILE",
     callback=_read_stdin,
     help="What to restore: the directory or URL that --backup-to named, an etcd snapshot (may be"
     " compressed), or the kv-*.db file of a data directory. With -, a snapshot is read from"
-    " standard input.",
+    " standard input. Default: the service's backups.",
 )
-@click.option("--data-dir", type=DataDirPath(), metavar="DIR", help="Data directory to create.")
+@click.option(
+    "--data-dir",
+    type=DataDirPath(),
+    metavar="DIR",
+    help="Only create this data directory, and print the next steps.",
+)
+@click.option(
+    IN_PLACE,
+    "is_confirmed",
+    is_flag=True,
+    help="For scripts: do this machine's part as at a terminal, without questions.",
+)
 @click.option(
     "--replace",
     "replaces",
@@ -141,8 +149,9 @@ def _read_stdin(context: click.Context, _parameter: click.Parameter, source: str
 @outliving_reader()
 def run(
     *,
-    source: str,
+    source: str | None,
     data_dir: Path | None,
+    is_confirmed: bool,
     replaces: bool,
     allow_running: bool,
     member: str,
@@ -154,7 +163,10 @@ def run(
     yes: bool,
     flags: tuple[str, ...],
 ) -> int:
-    """Restore a backup as the first member of a new cluster, and print the next steps.
+    """Restore a backup as the first member of a new cluster.
+
+    On a machine of `kvshim setup`, or on a new one, it shows what it will do, and asks. Then it
+    replaces the data, starts the service and K3s, and prints the command for the other machines.
 
     Without --at or --revision, the newest state is restored. The new cluster has a new ID, and
     starts at a higher revision than the old one ever used. Pass node flags after `--`.
@@ -165,28 +177,32 @@ def run(
             " --at '10m ago', and pass the node's flags after --"
         )
     data_dir = data_dir or (None if rehearse or (dry_run and not replaces) else pod_data_dir())
+    use_service_credentials()
+    own_address = peer_url(address) if address else None
+    if source is None:
+        choice = choice.of_node(service_data_dir())
+    is_plain = not (data_dir or replaces or rehearse or dry_run or start or _names_store(source))
+    if is_plain and not member and (is_confirmed or restore_guided.is_offered()):
+        return restore_guided.run(
+            GuidedRestore(source, choice, own_address, flags, allow_running, is_confirmed)
+        )
+    if is_confirmed:
+        raise CommandUsageError(
+            f"{IN_PLACE} restores backups into the service's directory: it cannot be used with a"
+            " snapshot, --data-dir, --replace, --rehearse, --dry-run or --start"
+        )
+    hint = restore_guided.how_to_get() if is_plain else ""
+    if not (source := source or service_setting("backup-to")):
+        raise CommandUsageError(f"missing --from: pass the backups or the snapshot{hint}")
     if data_dir is None and not dry_run:
-        raise CommandUsageError("missing --data-dir: pass a new directory to restore into")
+        raise CommandUsageError(f"missing --data-dir: pass a new directory to restore into{hint}")
     if replaces and start:
         raise CommandUsageError(
             "--replace with --start would discard the data at every restart: omit --start"
         )
     if replaces and rehearse:
         raise CommandUsageError("a rehearsal never replaces data: omit --replace")
-    require_response(source)
-    folder = folder_of(source)
-    in_place = folder is not None and data_dir is not None and is_in_place(folder, data_dir)
-    if not in_place:
-        import_data.refuse_member_option(member)
-    if data_dir is not None:
-        if not replaces:
-            check_unoccupied(data_dir)
-        use_service_credentials(data_dir)
-        if folder is not None and data_dir.resolve().is_relative_to(folder.resolve()):
-            raise CommandUsageError(
-                f"{data_dir} is inside the backup destination: choose another --data-dir"
-            )
-    own_address = peer_url(address) if address else None
+    in_place = _check_folders(source, data_dir, member, replaces=replaces)
     file = _store_file(source)
     previews = dry_run and replaces and data_dir is not None
     if file is not None and ((dry_run and not previews) or address or choice.selects):
@@ -228,11 +244,28 @@ def run(
     return _start(node) if start else 0
 
 
+def _check_folders(source: str, data_dir: Path | None, member: str, *, replaces: bool) -> bool:
+    """Return whether the source is etcd's data in `data_dir` itself. Raises `KvshimError`."""
+    require_response(source)
+    folder = folder_of(source)
+    in_place = folder is not None and data_dir is not None and is_in_place(folder, data_dir)
+    if not in_place:
+        import_data.refuse_member_option(member)
+    if data_dir is not None:
+        if not replaces:
+            check_unoccupied(data_dir)
+        if folder is not None and data_dir.resolve().is_relative_to(folder.resolve()):
+            raise CommandUsageError(
+                f"{data_dir} is inside the backup destination: choose another --data-dir"
+            )
+    return in_place
+
+
 def _dry_run(source: str, file: Path | None, choice: Choice, replaced: Path | None) -> None:
     if replaced is None:
         run_cancellable(describe(source, choice))
     elif file is None:
-        preview_backups(source, choice, replaced)
+        preview_backups(run_cancellable(choice.plan(source)), replaced)
     else:
         preview_file(file, choice, replaced)
 
@@ -252,22 +285,22 @@ def _restore_backup(
     starts: bool,
 ) -> NodeFlags:
     """Restore, print the next steps, and return the node's complete flags."""
-    is_detected = address is None and not flags_name_host(node.config)
-    address = _peer_address(node, address, lambda: peer_url(own_host()))
-    new = NewMember(
-        address, needs_own_ca(node.config), rehearsal=False, is_address_detected=is_detected
-    )
-    node = node.completed(_backup_settings(source, choice.key_file))
+    new, given = new_member(node, address), node
+    node = with_backups(node, source, choice.key_file)
     with target as path:
-        replaces = path != node.config.data_dir
-        made = run_cancellable(_make_member(source, path, choice, new, replaces=replaces))
+        plan = run_cancellable(choice.plan(source))
+        made = make_member(plan, path, choice, new, replaces=path != node.config.data_dir)
+        warn_if_alive(plan)
+        say(*new_cluster_lines(made))
+    if made.rebuilt.backup.encrypted and (own_keys := service_key_files()):
+        node = with_backups(node, source, own_keys[0])
     if lines := runner_lines(node, made.old, starts=starts):
         say(*lines)
         return node
-    node = with_old_settings(node, made.old, address)
-    node = with_old_name(node, made.old, address)
-    if not starts:  # a node that starts immediately opens only the requested client ports
-        node = with_old_clients(node, made.old, address)
+    node = with_old_flags(node, made.old, new.address, starts=starts)
+    folder = folder_of(source)
+    if node.by_setup and not given.config.backup and folder and is_hidden(folder.absolute()):
+        node = node.changed({"backup-to": str(SERVICE_BACKUP_DIR)})  # the service cannot use it
     say(*by_hand_lines(node, made, starts=starts, is_newest=choice.is_newest))
     return node
 
@@ -281,32 +314,11 @@ def _rehearse(
         with naming_the_way_out(file, node.config.data_dir):
             import_data.import_file(file, node.config.data_dir, finish=mark_rehearsal)
         return with_rehearsal_ports(node, OldCluster(), client_port)
-    address = _peer_address(node, address, lambda: peer_url(f"{LOOPBACK}:{peer_port}"))
+    address = peer_address(node, address, lambda: peer_url(f"{LOOPBACK}:{peer_port}"))
     new = NewMember(address, needs_own_ca(node.config), rehearsal=True)
-    made = run_cancellable(_make_member(source, node.config.data_dir, choice, new))
+    made = make_member(run_cancellable(choice.plan(source)), node.config.data_dir, choice, new)
+    say(*new_cluster_lines(made))
     return with_rehearsal_ports(with_old_settings(node, made.old, address), made.old, client_port)
-
-
-def _peer_address(node: NodeFlags, wanted: Url | None, default: Callable[[], Url]) -> Url:
-    """Where other members reach the node: by its flags, else by --address, else the default."""
-    address = wanted or default()
-    listened = [url for url in node.config.listen_peer_urls if url.tls and not url.is_unix]
-    if wanted is None and listened:
-        address = parse_urls(advertised(listened, address.host))[0]
-    urls = [parse_url(url) for url in peer_urls_by_flags(node.config, address.host)]
-    if wanted is not None and urls and wanted.address not in (url.address for url in urls):
-        raise CommandUsageError(
-            f"--address is {wanted.address}, but the node's flags give it the peer URL {urls[0]}:"
-            " omit --address, or pass the new peer URLs after --"
-        )
-    return urls[0] if urls else address
-
-
-def _backup_settings(source: str, key_file: Path | None) -> dict[str, str]:
-    """The new cluster sends backups to the same destination, in a folder of its own."""
-    folder = folder_of(source)
-    texts = {"backup-to": source if folder is None else str(folder.absolute())}
-    return texts if key_file is None else {**texts, "backup-key-file": str(key_file)}
 
 
 def _start(node: NodeFlags) -> int:
@@ -314,6 +326,12 @@ def _start(node: NodeFlags) -> int:
         del os.environ[variable]
     click.get_current_context().close()  # deletes a copy of standard input
     become_node(node.arguments())
+
+
+def _names_store(source: str | None) -> bool:
+    if source:
+        require_response(source)
+    return bool(source and _store_file(source))
 
 
 def _store_file(source: str) -> Path | None:
@@ -324,18 +342,3 @@ def _store_file(source: str) -> Path | None:
     refuse_backup_file(path)
     stores = (path / name for name in ("member", "snap", RAFT_NAME))
     return path if is_file(path) or any(exists(store) for store in stores) else None
-
-
-async def _make_member(
-    source: str, data_dir: Path, choice: Choice, new: NewMember, *, replaces: bool = False
-) -> RestoredMember:
-    plan = await choice.plan(source)
-    with SuccessiveBars() as bars:
-        made = await restore(plan, data_dir, new, bars.begin)
-    say_restored(plan, choice, made.rebuilt, replaces=replaces)
-    if not new.rehearsal:
-        warn_if_alive(plan)
-        if made.old.had_tie_breaker:
-            say(*AFTER_A_PAIR)
-    say(*new_cluster_lines(made))
-    return made

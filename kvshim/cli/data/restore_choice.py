@@ -5,8 +5,8 @@ from __future__ import annotations
 import functools
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -25,7 +25,9 @@ from kvshim.cli.backup_source import (
     nearby_backups,
     open_backups,
     read_keys,
+    service_key_files,
 )
+from kvshim.cli.cluster.replaced_clusters import kept_clusters, note_in
 from kvshim.cli.output import say
 from kvshim.cli.time_option import format_age, parse_time
 
@@ -42,6 +44,8 @@ class Choice:
 
     point: RestorePoint
     key_files: Sequence[Path]
+    own_ids: Collection[int] = ()
+    """The clusters of the node whose destination is read, unless the operator has named one."""
 
     @property
     def key_file(self) -> Path | None:
@@ -58,11 +62,30 @@ class Choice:
         """Whether an option was given that makes no sense for a snapshot."""
         return self.point != RestorePoint(allow_missing=self.point.allow_missing)
 
+    def of_node(self, data_dir: Path) -> Choice:
+        """For that node's own destination, which other clusters may share."""
+        ids = {note.cluster_id for note in (note_in(data_dir), *kept_clusters(data_dir))} - {0}
+        return self if self.point.cluster else replace(self, own_ids=ids)
+
+    def arguments(self) -> list[str]:
+        """The options that choose the same state at any later time."""
+        point = self.point
+        options = [
+            ("--at", point.time_ms and format_moment(point.time_ms)),
+            ("--occurrence", point.occurrence),
+            ("--revision", point.revision),
+            ("--pin", point.pin),
+            ("--cluster", point.cluster),
+            *(("--key-file", file.absolute()) for file in self.key_files),
+        ]
+        words = [word for option, value in options if value for word in (option, str(value))]
+        return words + ["--allow-missing"] * point.allow_missing
+
     async def plan(self, source: str) -> RestorePlan:
         """Find the files to restore in the destination `source`. Raises `KvshimError`."""
-        keys = read_keys(self.key_files)
+        keys = read_keys(self.key_files or service_key_files())
         try:
-            return await plan_restore(await open_backups(source), self.point, keys)
+            return await plan_restore(await open_backups(source), self.point, keys, self.own_ids)
         except (SeveralClusters, TimeSeenTwice) as error:
             say("Candidates:", *(f"  {line}" for line in error.candidates), file=sys.stderr)
             raise

@@ -17,6 +17,7 @@ from typing import Final, Self
 
 from kvshim.base.errors import KvshimError
 from kvshim.cli.admin_options import CommandUsageError
+from kvshim.cli.backup_source import folder_of
 from kvshim.cli.output import say
 from kvshim.config import ClusterState, Config, LoadedConfig, SetupFor, load
 from kvshim.config.arguments import parse_arguments
@@ -133,6 +134,18 @@ def as_sole_member(flags: NodeFlags) -> NodeFlags:
     say("The new cluster starts with only this member, without the others in --initial-cluster.")
     own = (f"{config.name}={url}" for url in config.initial_advertise_peer_urls)
     return flags.changed({"initial-cluster": ",".join(own)})
+
+
+def with_backups(flags: NodeFlags, url: str, key_file: Path | None) -> NodeFlags:
+    """Add a destination, in which the new cluster gets a folder of its own, and a key."""
+    texts = {"backup-to": str(folder.absolute()) if (folder := folder_of(url)) else url}
+    return flags.completed(texts | ({"backup-key-file": str(key_file)} if key_file else {}))
+
+
+def with_old_flags(flags: NodeFlags, old: OldCluster, address: Url, *, starts: bool) -> NodeFlags:
+    """Add all that the backup records. A node that `starts` opens only the requested ports."""
+    flags = with_old_name(with_old_settings(flags, old, address), old, address)
+    return flags if starts else with_old_clients(flags, old, address)
 
 
 def with_old_settings(flags: NodeFlags, old: OldCluster, address: Url) -> NodeFlags:

@@ -39,9 +39,8 @@ _TITLES_IF_CONTINUED: Final = {
 }
 
 
-def preview_backups(source: str, choice: Choice, data_dir: Path) -> None:
+def preview_backups(plan: RestorePlan, data_dir: Path) -> None:
     """Raises `KvshimError` if the backups cannot be restored."""
-    plan = run_cancellable(choice.plan(source))
     say_plan(plan)
     with ExitStack() as stack:
         if scratch := _scratch_for(plan.manifest.size + plan.backup.size, stack):
@@ -126,6 +125,11 @@ def _loss_lines(loss: ReplacementLoss) -> Iterator[str]:
             yield from (f"  {key.decode(errors='backslashreplace')}" for key in keys.examples)
             if more := keys.count - len(keys.examples):
                 yield f"  and {more} more"
+    if loss.unretained:
+        yield (
+            "Warning: these volumes would lose the reclaim policy Retain, so deleting their claims"
+            f" would delete their data: {', '.join(loss.unretained)}."
+        )
     if loss.effects and not loss.is_continued and loss.new_revision > loss.own_revision:
         yield "A higher revision does not prove that the data to restore has this node's writes."
     if loss.doubt:

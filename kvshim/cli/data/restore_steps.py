@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from kvshim.advice.detection import own_machine
 from kvshim.advice.next_steps import next_steps
@@ -11,6 +12,7 @@ from kvshim.advice.node_setup import NodeSetup
 from kvshim.advice.rejoining import JoinMethod, add_others
 from kvshim.base.advice import printed
 from kvshim.base.text import shell
+from kvshim.cli.cluster.replaced_clusters import awaited_clusters, replacing_options
 from kvshim.cli.data.restore_flags import NodeFlags, client_urls
 from kvshim.cli.distributions import new_certificate_lines
 from kvshim.cli.service import as_root
@@ -22,6 +24,8 @@ from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.config.url import is_local
 from kvshim.node.startup.restored_peers import needs_own_ca
 from kvshim.recovery.offline.restored_member import TOKEN_SECONDS, OldCluster, RestoredMember
+
+_IN_TIME: Final = f"within {TOKEN_SECONDS // 3600} h"
 
 
 def new_cluster_lines(made: RestoredMember) -> Iterator[str]:
@@ -121,11 +125,29 @@ def _member_lines(flags: NodeFlags, made: RestoredMember | None) -> Iterator[str
         yield "When the node runs, print a join command for each other machine:"
         yield f"  kvshim add-node {shell(data_dir)}"
         return
-    hours = TOKEN_SECONDS // 3600
-    yield f"On each other machine, with an empty data directory, run one of these within {hours} h:"
+    yield f"On each other machine, with an empty data directory, run one of these {_IN_TIME}:"
+    yield from _join_commands(flags, made)
+
+
+def rejoin_lines(flags: NodeFlags, made: RestoredMember) -> Iterator[str]:
+    """After a guided restore: the commands that do the same on the other machines."""
+    data_dir = flags.config.data_dir
+    awaited = (len(old.peers or ()) for old in awaited_clusters(data_dir))
+    if not made.tokens or not (others := max(len(made.old.members) - 1, 0, *awaited)):
+        return
+    options = replacing_options(data_dir, made.rebuilt.predecessors[0].cluster_id)
+    yield ""
+    yield f"On each other machine, run a different one of these {_IN_TIME}:"
+    yield from _join_commands(flags, made, *options)
+    if others > len(made.tokens):
+        yield f"For each further machine, `{as_root('kvshim add-node')}` prints one."
+
+
+def _join_commands(flags: NodeFlags, made: RestoredMember, *options: str) -> Iterator[str]:
+    data_dir = f"--data-dir={flags.config.data_dir.absolute()}"
     service_flags = ["--install-service"] if flags.as_service else []
     join = as_root("kvshim join") if flags.by_setup else "kvshim join"
-    others = [data_dir, *service_flags, *flags_for_joiner(config)]
+    others = [*options, data_dir, *service_flags, *flags_for_joiner(flags.config)]
     here = made.address.address
     for token in made.tokens:
         yield f"  {join} {shell(here)}#{token.text} {shell(*others)}"

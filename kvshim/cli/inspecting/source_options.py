@@ -31,6 +31,8 @@ from kvshim.cli.backup_source import (
     holds_backups,
     key_file_option,
     refuse_backup_file,
+    service_key_files,
+    use_service_credentials,
 )
 from kvshim.cli.output import say
 from kvshim.cli.slow_destination import require_response
@@ -95,7 +97,10 @@ class Where:
         decoding = Decoding(_encryption(self.encryption_config), secrets, self.prefix)
         with ExitStack() as stack:
             progress = progress or _progress(stack)
-            backups = BackupOptions(self.key_files, self.cluster, progress, self.backups)
+            use_service_credentials(self.data_dir)
+            own_keys = service_key_files() if self.source or self.backups else ()
+            key_files = self.key_files or own_keys
+            backups = BackupOptions(key_files, self.cluster, progress, self.backups)
             data_dir, store, further = self.data_dir, None, None
             if self.source is not None:
                 path = _stored_at(self.source)
@@ -133,7 +138,7 @@ def source_options(command: Callable[..., int]) -> Callable[..., int]:
         "--backups",
         metavar="URL",
         default="",
-        help="Read what the store has compacted from this backup destination. Default: the running"
+        help="Read what the store has compacted from this backup destination. Default: the"
         " node's --backup-to.",
     )
     @key_file_option

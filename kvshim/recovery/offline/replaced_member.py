@@ -39,7 +39,7 @@ async def prepare_replacement(
     data_dir: Path, address: str, token: JoinToken, old_id: int, calls: AddressCalls
 ) -> ReplacedMember:
     """Move the old files aside, once a voter has confirmed the token. Raises `KvshimError`."""
-    owners = _owners(data_dir)
+    owners = owners_of(data_dir)
     ids = {member_id for _, member_id in owners}
     try:
         cluster = await ask_before_replacing(address, token, old_id, calls)
@@ -64,11 +64,11 @@ async def prepare_replacement(
             f"data directory {data_dir} belongs to member {min(others):x}, but this command "
             f"replaces member {old_id:x}: run it on that member's machine, or on a new one"
         )
-    kept = _move_aside(data_dir) if _has_old_files(data_dir) else None
+    kept = move_aside(data_dir) if _has_old_files(data_dir) else None
     return ReplacedMember(listed.get(old_id), kept)
 
 
-def _owners(data_dir: Path) -> set[tuple[int, int]]:
+def owners_of(data_dir: Path) -> set[tuple[int, int]]:
     """Return the ids of cluster and member in those files that can still be read."""
     owners = set()
     with suppress(KvshimError):
@@ -90,7 +90,8 @@ def _has_old_files(data_dir: Path) -> bool:
     return bool(files - {pki.folder, pki.joining_key_file})
 
 
-def _move_aside(data_dir: Path) -> Path:
+def move_aside(data_dir: Path) -> Path:
+    """Move a member's files into a new folder, and return that. Raises `JoinFailed`."""
     folder = backup_name(data_dir / BACKUPS_NAME)
     with os_errors_as(JoinFailed, f"cannot move the old member's files to {folder}"):
         make_folders(folder.parent, folder)

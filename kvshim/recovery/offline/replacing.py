@@ -66,7 +66,7 @@ def locked_to_replace(path: Path) -> Iterator[DataDir]:
         except InUse as error:
             raise StagingError(f"{error}: stop the node first") from None
         with closing(directory):
-            if has_etcd_folder(path) and exists(path / SOURCE_NAME):
+            if exists(path / SOURCE_NAME):
                 with os_errors_as(StagingError, f"cannot write {path}"):
                     _resume_swap(directory)
             yield directory

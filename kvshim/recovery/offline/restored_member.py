@@ -102,7 +102,7 @@ async def restore(
 
     Raises `KvshimError`; then no data is left.
     """
-    require_space(path, plan.manifest.size + plan.backup.size, SPARE_BYTES)
+    require_space_for(plan, path)
     with drafting(path) as directory:
         store, rebuilt = await plan.rebuild(path / DRAFT_NAME, start_progress)
         with closing(store):
@@ -135,6 +135,11 @@ async def restore(
             make_complete(store)
         commit_draft(directory)
     return RestoredMember(rebuilt, cluster_id, revision, tokens, new.address, old)
+
+
+def require_space_for(plan: RestorePlan, path: Path) -> None:
+    """Raise `KvshimError` unless the disk of `path` can hold the backup and its store."""
+    require_space(path, plan.manifest.size + plan.backup.size, SPARE_BYTES)
 
 
 def mark_rehearsal(store: Store) -> None:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 from kvshim.advice.damage_steps import find_newest_data
@@ -24,8 +25,12 @@ from kvshim.backup.restore.candidates import OwnHistory, related_to
 from kvshim.backup.restore.restore_selection import named
 from kvshim.base.advice import Step, under
 from kvshim.base.errors import KvshimError
+from kvshim.cluster.membership.joined import Peer
+from kvshim.cluster.membership.member_calls import LogEndRequest
 from kvshim.cluster.operator.newest_data import DataComparison, Origin, RecoveryProcedure
 from kvshim.recovery.comparison.data_survey import SECONDS_MAX, compare_now, run_survey
+from kvshim.recovery.comparison.member_client import OutsiderClient, recorded_options
+from kvshim.recovery.comparison.member_survey import MemberAnswer, ask_members
 from kvshim.recovery.directory.data_dir_facts import gather
 from kvshim.recovery.directory.local_data import LocalData, read_local
 from kvshim.recovery.offline.offline_member import RecoverError
@@ -98,6 +103,22 @@ def signs_of_life(
     urls = {NodeSetup.recorded(local.path).backup_to, source.url if source else ""} - {""}
     senders = run_survey(_senders(sorted(urls), local.history, source, on_step))
     return [f"cluster {cluster:x} is sending backups" for cluster in senders]
+
+
+def is_sent_to(url: str, cluster_id: int, on_step: Callable[[str], None]) -> bool:
+    """Does that cluster, or one that is related to it, still send backups there?"""
+    return bool(run_survey(_senders([url], OwnHistory(cluster_id), None, on_step)))
+
+
+def running_members(data_dir: Path, peers: Sequence[Peer]) -> list[MemberAnswer]:
+    """Those of `peers` that show a sign of life. This needs no lock, so the node may be running."""
+
+    async def ask() -> list[MemberAnswer]:
+        options = recorded_options(data_dir, NodeSetup.recorded(data_dir))
+        async with aclosing(OutsiderClient(options)) as client:
+            return await ask_members(client.calls, peers, LogEndRequest(), SECONDS_MAX)
+
+    return [answer for answer in run_survey(ask()) if answer.sign]
 
 
 def still_running(

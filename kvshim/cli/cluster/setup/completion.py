@@ -9,9 +9,10 @@ from typing import Final
 from kvshim.admin.calls import BACKUP_SETTINGS, Empty
 from kvshim.admin.status import NodeStatus
 from kvshim.base.text import duration_flag
-from kvshim.cli import after_stop
+from kvshim.cli import after_stop, node_units
 from kvshim.cli.admin_options import node_at
 from kvshim.cli.backup_source import folder_of
+from kvshim.cli.cluster.replaced_clusters import awaited_clusters
 from kvshim.cli.cluster.setup import certificate, checks
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.cluster.setup.target import SetupTarget, local_endpoint
@@ -20,7 +21,7 @@ from kvshim.cli.service import as_root
 from kvshim.cluster.membership.own_address import PEER_PORT
 from kvshim.cluster.membership.role_steps import MemberRole
 from kvshim.cluster.operator.admin_socket import AdminError
-from kvshim.config import Config
+from kvshim.config import Config, SetupFor
 from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES, RETENTION_FLAGS
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.config.url import parse_url
@@ -58,6 +59,8 @@ def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
         certificate.issue(target.files, config.data_dir, _voters(status))
         say(f"Issued the API server's certificate in {target.files.certificate.parent}.")
     target.write_settings(config)
+    is_restored = exists(node_units.UNFINISHED)
+    failures = list(_finish_restore(target, status)) if is_restored else []
     if "listen-client-urls" in plan.changed:
         say(*_port_lines(config, status))
     client = None
@@ -65,7 +68,8 @@ def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
         client = StoreEndpoint.of(local_endpoint(config), *target.files)
     if was_node and (retention := list(_retention_lines(plan))):
         say(*retention)
-    problems = [f"Problem: {each}" for each in checks.failures(config, status, client)]
+    failures += checks.failures(config, status, client)
+    problems = [f"Problem: {each}" for each in failures]
 
     for_others = [] if has_fetched else list(_fetch_lines(plan, status))
     next_steps: list[str] = []
@@ -78,8 +82,10 @@ def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
                 f"For an empty cluster instead, `{as_root('kvshim setup --new-cluster')}` prints"
                 " the steps."
             )
+    elif target.has_run and is_restored:
+        next_steps += _restored_lines(target, config)
     elif target.has_run and needs_certificate:
-        next_steps += target.restart_lines()
+        next_steps += target.restart_lines("so that it uses the new certificate")
     to_keep = [] if has_fetched else list(_keep_lines(plan, target))
     for lines in filter(None, (to_keep, next_steps, for_others, problems)):
         say("", *lines)
@@ -124,6 +130,29 @@ def _port_lines(config: Config, status: NodeStatus) -> Iterator[str]:
         yield (
             f"Other machines can reach port {ports[0]}, for clients, and port {peer_port}, for"
             " members. Both require certificates."
+        )
+
+
+def _finish_restore(target: SetupTarget, status: NodeStatus) -> Iterator[str]:
+    """Start K3s once the node serves. After a problem, the next `setup` tries again."""
+    problems: list[str] = []
+    if target.kind is SetupFor.K3S and target.has_run:
+        is_serving = status.health.can_write
+        problems += node_units.start_k3s() if is_serving else ["K3s waits for this node to serve"]
+    if not problems:
+        node_units.UNFINISHED.unlink()
+    yield from problems
+
+
+def _restored_lines(target: SetupTarget, config: Config) -> Iterator[str]:
+    if target.kind is not SetupFor.K3S:
+        yield from target.restart_lines("so that it uses the restored cluster")
+    agents = "K3s on each agent" if target.kind is SetupFor.K3S else "the kubelet on each worker"
+    yield f"Restart {agents}, if you have any: its caches are newer than the restored state."
+    if awaited_clusters(config.data_dir):
+        yield (
+            "The pods of a server that has not joined are evicted after about five minutes."
+            f" `{as_root('kvshim add-node')}` prints its join command."
         )
 
 

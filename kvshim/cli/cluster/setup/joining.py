@@ -93,6 +93,6 @@ def complete_join(
         # Where no member has such a flag, one that is left from another cluster would decide.
         plan.settings |= {flag: "" for flag in RETENTION_FLAGS if not reply.settings.get(flag)}
     with outliving_reader():
-        if was_member and plan.saved:
+        if "setup-for" in plan.saved or (was_member and plan.saved):
             say_fetched(address, plan)
         return complete(plan, Host.read(plan.config, plan.saved), has_fetched=True)

@@ -63,13 +63,12 @@ class SetupTarget:
             with os_errors_as(KvshimError, f"cannot write {file[0]}"):
                 systemd.write(*file)
 
-    def restart_lines(self) -> Iterator[str]:
-        """For a distribution whose certificate was replaced."""
+    def restart_lines(self, purpose: str) -> Iterator[str]:
         if self._found.is_installed and self.kind is not SetupFor.KUBEADM:
-            yield f"Restart {self.name}, so that it uses the new certificate:"
+            yield f"Restart {self.name}, {purpose}:"
             yield f"  {as_root(shell('systemctl', 'restart', self._found.unit))}"
         else:
-            yield "Restart the API server, so that it uses the new certificate."
+            yield f"Restart the API server, {purpose}."
 
     def install_lines(self, config: Config, *, is_empty: bool) -> Iterator[str]:
         """For a distribution that has not run here. `is_empty`: it is its cluster's first."""

@@ -1,0 +1,67 @@
+"""What a guided restore asks on a machine without settings: the source, its key, a destination."""
+
+from __future__ import annotations
+
+import getpass
+import os
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from kvshim.backup.destination.destinations import DestinationError
+from kvshim.backup.layout.encryption import KeyFileError
+from kvshim.backup.restore.restore_plan import RestorePlan
+from kvshim.base.files import write_text_durably
+from kvshim.cli.backup_source import folder_of
+from kvshim.cli.cancellation import run_cancellable
+from kvshim.cli.data.restore_choice import Choice
+from kvshim.cli.destination_questions import KEY_ID, ask_for_destination, ask_for_s3_credentials
+from kvshim.cli.output import say
+from kvshim.cli.slow_destination import require_response
+from kvshim.config.managed_files import credentials_for
+from kvshim.config.service_variables import SERVICE_BACKUP_DIR
+
+_WHERE_FROM: Final = "Where are the backups?"
+
+
+def ask_for_plan(
+    source: str | None, choice: Choice, scratch: Path
+) -> tuple[str, Choice, RestorePlan]:
+    """Ask until the backups can be read. A key is saved in `scratch`. Raises `KvshimError`."""
+    url = source or ask_for_destination(question=_WHERE_FROM)
+    _ask_for_credentials(url, again=False)
+    is_key_given = bool(choice.key_files)
+    while True:
+        try:
+            require_response(url)
+            return url, choice, run_cancellable(choice.plan(url))
+        except KeyFileError as error:
+            if choice.key_files and not is_key_given:
+                say(f"That is not the key: {error}.")
+            if is_key_given or not (key := getpass.getpass("Backup key: ").strip()):
+                raise
+            write_text_durably(scratch / "key", f"{key}\n")
+            choice = replace(choice, key_files=[scratch / "key"])
+        except DestinationError as error:
+            say(f"The backups cannot be read: {error}.")
+            url = ask_for_destination(url, _WHERE_FROM)
+            _ask_for_credentials(url, again=True)
+
+
+def ask_for_new_destination(source: str) -> str:
+    """A folder may be a copy, as on a USB disk, so only a bucket is offered again."""
+    folder = folder_of(source)
+    if folder not in (None, SERVICE_BACKUP_DIR):
+        say(f"Unless {source} is only a copy, give that folder again.")
+    url = ask_for_destination(str(SERVICE_BACKUP_DIR) if folder else source)
+    _ask_for_credentials(url, again=url != source and folder is None)
+    return url
+
+
+def _ask_for_credentials(url: str, *, again: bool) -> None:
+    known = credentials_for(url, os.environ)
+    if url.startswith("s3://") and (again or KEY_ID not in known):
+        answers = ask_for_s3_credentials(known)
+        for name in known:
+            del os.environ[name]
+        os.environ.update(answers)
