@@ -24,6 +24,7 @@ CREDENTIALS = {
 }
 S3_QUESTIONS = ("S3 endpoint", "Access key ID", "Secret access key")
 BACKUPS_QUESTION, KEY_QUESTION = "Where should backups go", 'Type "yes"'
+SOURCE_QUESTION = "Where are the backups"
 URL_QUESTIONS = ("Where should messages go", "Heartbeat URL")
 BACKUP_KEY = re.compile(r"AGE-SECRET-KEY-1\w+")
 SECRETS = ("AGE-SECRET-KEY-1", SECRET, *list(CREDENTIALS.values())[1:])
@@ -79,6 +80,8 @@ def log_in(lab: Lab, node: Node) -> Session:
         BACKUPS_QUESTION: "" if destination == LOCAL else destination,
         **dict(zip(S3_QUESTIONS, CREDENTIALS.values(), strict=True)),
         KEY_QUESTION: "yes",
+        SOURCE_QUESTION: lab.notes.get("source", destination),
+        "Backup key": lab.notes.get("key", ""),
         **dict(zip(URL_QUESTIONS, urls, strict=True)),
         "[Y/n]": "y",
     }
@@ -87,7 +90,7 @@ def log_in(lab: Lab, node: Node) -> Session:
 
 def printed(output: str, command: str) -> list[str]:
     """The lines of a command's output that the operator is to paste."""
-    return re.findall(rf"(?m)^ *(sudo (?:-E )?kvshim {command} .*)$", output)
+    return re.findall(rf"(?m)^ *(sudo kvshim {command} .*)$", output)
 
 
 def save_transcript(lab: Lab, name: str) -> None:

@@ -61,12 +61,16 @@ class Session:
         assert code != 0, output
         return output
 
-    def _act_during(
-        self, command: str, when: Callable[[], object], act: Callable[[], object]
-    ) -> tuple[int, str]:
+    def run_until(self, command: str, when: Callable[[], object]) -> None:
+        """Leave a command running."""
         self._begin(command)
         self._wait(until=when)
         assert not self._has_ended(), f"it has ended too early:\n{self.shown}"
+
+    def _act_during(
+        self, command: str, when: Callable[[], object], act: Callable[[], object]
+    ) -> tuple[int, str]:
+        self.run_until(command, when)
         act()
         wait_until(self._has_ended, COMMAND_SECONDS_MAX, lambda: self.shown)
         return self._finish(command)

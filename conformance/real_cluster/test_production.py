@@ -18,7 +18,6 @@ from conformance.real_cluster.production import (
     BACKUPS_QUESTION,
     BUCKET,
     CERTIFICATES,
-    CREDENTIALS,
     KEY_QUESTION,
     LOCAL,
     S3_QUESTIONS,
@@ -215,32 +214,18 @@ def lose_machines_and_restore(lab):
 
     first, *others = [lab[3], *new] if is_local else new
     with log_in(lab, first) as shell:
-        output = restore(lab, shell)
-        (setup,) = printed(output, "setup")
-        set_up(lab, shell, setup)
+        output = set_up(lab, shell, block("production-restore").strip())
     lab.notes["join lines"] += printed(output, "join")
     for node, join in zip(others, printed(output, "join"), strict=True):
         with log_in(lab, node) as shell:
             set_up(lab, shell, join)
     assert_other_tokens_are_refused(lab, others[0], k3s)
-    lab.each(lab.nodes, lambda n: run(lab, n, k3s if n in new else "sudo systemctl restart k3s"))
+    lab.each(new, lambda node: run(lab, node, k3s))
 
 
 def run(lab: Lab, node: Node, command: str) -> None:
     with log_in(lab, node) as shell:
         shell.run(command)
-
-
-def restore(lab: Lab, shell: Session) -> str:
-    destination = lab.notes["destination"]
-    values = {"s3://BUCKET/PATH": destination}
-    if destination == LOCAL:
-        values |= {"--key-file": "", "backup.key": ""}
-    else:
-        shell.run(f"echo {lab.notes['key']} > backup.key")
-    if destination == BUCKET:
-        shell.run(f"export {' '.join(f'{name}={text}' for name, text in CREDENTIALS.items())}")
-    return shell.run(block("production-restore", values).strip())
 
 
 def assert_other_tokens_are_refused(lab: Lab, node: Node, install: str) -> None:
