@@ -32,6 +32,7 @@ from kvshim.cli.data.restore_choice import (
     Choice,
     choice_options,
     describe,
+    say_restored,
     warn_if_alive,
 )
 from kvshim.cli.data.restore_flags import (
@@ -289,9 +290,10 @@ def _restore_backup(
     node = with_backups(node, source, choice.key_file)
     with target as path:
         plan = run_cancellable(choice.plan(source))
-        made = make_member(plan, path, choice, new, replaces=path != node.config.data_dir)
+        made = make_member(plan, path, new)
+        say_restored(plan, choice, made.rebuilt, replaces=path != node.config.data_dir)
         warn_if_alive(plan)
-        say(*new_cluster_lines(made))
+        say(*new_cluster_lines(made, is_rehearsal=False))
     if made.rebuilt.backup.encrypted and (own_keys := service_key_files()):
         node = with_backups(node, source, own_keys[0])
     if lines := runner_lines(node, made.old, starts=starts):
@@ -316,8 +318,10 @@ def _rehearse(
         return with_rehearsal_ports(node, OldCluster(), client_port)
     address = peer_address(node, address, lambda: peer_url(f"{LOOPBACK}:{peer_port}"))
     new = NewMember(address, needs_own_ca(node.config), rehearsal=True)
-    made = make_member(run_cancellable(choice.plan(source)), node.config.data_dir, choice, new)
-    say(*new_cluster_lines(made))
+    plan = run_cancellable(choice.plan(source))
+    made = make_member(plan, node.config.data_dir, new)
+    say_restored(plan, choice, made.rebuilt, replaces=False)
+    say(*new_cluster_lines(made, is_rehearsal=True))
     return with_rehearsal_ports(with_old_settings(node, made.old, address), made.old, client_port)
 
 

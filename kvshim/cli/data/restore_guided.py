@@ -22,7 +22,7 @@ from kvshim.cli.cluster.replaced_clusters import awaited_clusters, note_in
 from kvshim.cli.cluster.setup import command as setup
 from kvshim.cli.cluster.setup import refusals
 from kvshim.cli.cluster.setup.target import detected
-from kvshim.cli.data.restore_choice import Choice, say_plan
+from kvshim.cli.data.restore_choice import Choice, say_plan, say_restored
 from kvshim.cli.data.restore_flags import (
     NodeFlags,
     as_sole_member,
@@ -234,13 +234,14 @@ def _replace(
     has_data = service_settings.holds_data(data_dir)
     with replacing(data_dir, say, backups, allows_running=request.allows_running) as path:
         plan = run_cancellable(choice.plan(source))  # the stopped node has sent its last changes
-        made = make_member(plan, path, choice, new, replaces=has_data)
+        made = make_member(plan, path, new)
         node = with_old_flags(node, made.old, made.address, starts=False)
         if not (has_data and _is_node_of_setup()):  # only the backup knows the members
             peers = list(map(Peer.of, made.old.members))
         _refuse_running(request, node, peers)
+        say_restored(plan, choice, made.rebuilt, replaces=has_data)
         undo.pop_all()
-    say(*new_cluster_lines(made))
+    say(*new_cluster_lines(made, is_rehearsal=False))
     return node, made
 
 

@@ -1,4 +1,4 @@
-"""Makes the first member of a restored cluster, and says what it holds."""
+"""Makes the first member of a restored cluster."""
 
 from __future__ import annotations
 
@@ -8,13 +8,10 @@ from pathlib import Path
 from kvshim.backup.restore.restore_plan import RestorePlan
 from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.cancellation import run_cancellable
-from kvshim.cli.data.restore_choice import Choice, say_restored
 from kvshim.cli.data.restore_flags import NodeFlags
-from kvshim.cli.output import say
 from kvshim.cli.progress import SuccessiveBars
 from kvshim.cluster.membership.detected_address import flags_name_host
 from kvshim.cluster.membership.own_address import peer_url
-from kvshim.cluster.operator.newest_data import AFTER_A_PAIR
 from kvshim.config.joiner_flags import advertised
 from kvshim.config.own_host import own_host
 from kvshim.config.url import Url, parse_url, parse_urls
@@ -47,13 +44,7 @@ def peer_address(node: NodeFlags, wanted: Url | None, default: Callable[[], Url]
     return urls[0] if urls else address
 
 
-def make_member(
-    plan: RestorePlan, data_dir: Path, choice: Choice, new: NewMember, *, replaces: bool = False
-) -> RestoredMember:
+def make_member(plan: RestorePlan, data_dir: Path, new: NewMember) -> RestoredMember:
     """Raises `KvshimError`."""
     with SuccessiveBars() as bars:
-        made = run_cancellable(restore(plan, data_dir, new, bars.begin))
-    say_restored(plan, choice, made.rebuilt, replaces=replaces)
-    if made.old.had_tie_breaker and not new.rehearsal:
-        say(*AFTER_A_PAIR)
-    return made
+        return run_cancellable(restore(plan, data_dir, new, bars.begin))

@@ -16,6 +16,7 @@ from kvshim.cli.cluster.replaced_clusters import awaited_clusters, replacing_opt
 from kvshim.cli.data.restore_flags import NodeFlags, client_urls
 from kvshim.cli.distributions import new_certificate_lines
 from kvshim.cli.service import as_root
+from kvshim.cluster.operator.newest_data import AFTER_A_PAIR
 from kvshim.config.checks import same_addresses
 from kvshim.config.joiner_flags import flags_for_joiner
 from kvshim.config.managed_files import credentials_for
@@ -28,8 +29,10 @@ from kvshim.recovery.offline.restored_member import TOKEN_SECONDS, OldCluster, R
 _IN_TIME: Final = f"within {TOKEN_SECONDS // 3600} h"
 
 
-def new_cluster_lines(made: RestoredMember) -> Iterator[str]:
+def new_cluster_lines(made: RestoredMember, *, is_rehearsal: bool) -> Iterator[str]:
     """The id and the revision of the new cluster, and who may use it."""
+    if made.old.had_tie_breaker and not is_rehearsal:
+        yield from AFTER_A_PAIR
     yield f"The new cluster is {made.cluster_id:x}, and starts at revision {made.revision}."
     yield "Earlier revisions are compacted, so watchers list again. Leases restart with a full TTL."
     if made.old.had_auth:

@@ -85,7 +85,12 @@ def swapping(path: Path, kept: Path, on_step: Callable[[str], None]) -> Iterator
                 "unmount or rename it, or restore into a new --data-dir"
             )
         new = draft_of(old)
-        yield new
+        try:
+            yield new
+        except BaseException:
+            with suppress(OSError):
+                remove_own(path, UNFINISHED_RECOVERY)
+            raise
         if own_files(path, *OF_A_MEMBER):
             on_step(f"The old files, with any writes that were not restored, are kept in {old}.")
         _swap(path, new, old)

@@ -1,0 +1,399 @@
+"""The guided restore with real backups, but without systemd and `setup`.
+
+conformance/real_cluster/test_restore.py has those.
+"""
+
+import asyncio
+import json
+import os
+import shlex
+import socket
+import ssl
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from kvshim.backup.destination.folder import Folder
+from kvshim.backup.layout.encryption import cipher_for, new_backup_key
+from kvshim.backup.layout.names import KEYS
+from kvshim.backup.layout.times import format_moment
+from kvshim.base.errors import KvshimError
+from kvshim.cli import node_units, service
+from kvshim.cli.admin_options import CommandUsageError
+from kvshim.cli.backup_source import use_service_credentials
+from kvshim.cli.cluster import join
+from kvshim.cli.cluster.replaced_clusters import replacing_options
+from kvshim.cli.cluster.setup import old_cluster
+from kvshim.cli.data import backup, restore, restore_guided
+from kvshim.config import service_variables
+from kvshim.host import distributions, service_settings, service_state, unit_state
+from kvshim.pb.etcd.rpc_pb2 import PutRequest
+from kvshim.pb.kvshim.command_pb2 import Command
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.pki.tokens import JoinToken
+from kvshim.recovery.offline import replacing, restored_member, second_writer
+from kvshim.store.apply.members import store_members
+from kvshim.store.backend.member_file import Began, MemberNote, read_member, write_member
+from tests.backup.old_clusters import commands
+from tests.host.made_up import ON_SQLITE, MadeUpHost
+from tests.support.backups import BEGIN_MS, CLUSTER, Source
+from tests.support.certs import write_certs
+from tests.support.messages import pattern, says, wording
+from tests.support.ports import free_ports
+
+pytestmark = [pytest.mark.long, pytest.mark.ci]
+
+KEY = new_backup_key()
+VOLUMES = b"/registry/persistentvolumes/"
+BEFORE_MISTAKE = format_moment(BEGIN_MS + 2500)
+RUNNING = {"k3s": {"enabled", "active"}, "kvshim": {"enabled", "active"}}
+
+
+def volume(name, policy):
+    content = {"apiVersion": "v1", "kind": "PersistentVolume"}
+    content["spec"] = {"persistentVolumeReclaimPolicy": policy}
+    return Command(put=PutRequest(key=VOLUMES + name, value=json.dumps(content).encode()))
+
+
+def back_up(folder, cluster_id=CLUSTER, peer_url="https://127.0.0.1:1"):
+    """Two members. After `BEFORE_MISTAKE`, one volume gets the policy Retain, and one loses it."""
+
+    async def write():
+        cipher = cipher_for(KEY, cluster_id)
+        work = folder.with_name(f"source-{cluster_id}")
+        source = Source(work, await Folder.open(folder), cluster_id, cipher)
+        flags = ["--setup-for=k3s"]
+        members = [Member(id=n, peer_urls=[peer_url], shared_flags=flags) for n in (1, 2)]
+        with source.store.write() as batch:
+            store_members(batch, members)
+        await source.place.put(source.folder + KEYS + cipher.name, b"")
+        await source.copy()
+        source.apply([volume(b"photos", "Delete"), volume(b"cache", "Retain")] * 20)
+        source.apply([volume(b"photos", "Retain"), volume(b"cache", "Delete")] * 20)
+        await source.send()
+        source.close()
+
+    folder.mkdir(exist_ok=True)
+    asyncio.run(write())
+
+
+class Machine:
+    """Has the service's files below a folder, and records what would be run."""
+
+    def __init__(self, root, patch, capsys):
+        self.root, self._capsys = root, capsys
+        self.data_dir, self.backups, self.key = root / "data", root / "backups", root / "key"
+        self.units = {"k3s": set(), "kvshim": set()}
+        self.answers, self.questions, self.set_up_with = [], [], None
+        self.key.write_text(KEY)
+        self.save()
+        for module in (service_variables, service_settings):
+            patch.setattr(module, "VARIABLES", root / "variables")
+        for module in (node_units, unit_state, service_state):
+            patch.setattr(module, "systemctl", self._systemctl)
+        patch.setattr(distributions, "ROOT", root)
+        patch.setattr(node_units, "UNFINISHED", root / "unfinished")
+        patch.setattr(second_writer, "WATCH_SECONDS", 0)
+        patch.setattr(service_state, "has_systemd", lambda: True)
+        patch.setattr(service, "check", lambda _: None)
+        patch.setattr(restore_guided, "os", SimpleNamespace(geteuid=lambda: 0))
+        patch.setattr(restore_guided.setup, "run", self._set_up)
+        patch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: True))
+        patch.setattr("builtins.input", self._answer)
+        patch.setattr("getpass.getpass", self._answer)
+        patch.setattr(os, "environ", {"PATH": os.environ["PATH"]})
+
+    def save(self, **variables):
+        variables = {"ETCD_DATA_DIR": self.data_dir, **variables}
+        (self.root / "variables").write_text("".join(f"{n}={v}\n" for n, v in variables.items()))
+
+    def become_node(self, *peer_urls):
+        """A running node of `setup`, with the newest state."""
+        back_up(self.backups)
+        self.restore("--from", self.backups, "--data-dir", self.data_dir, "--key-file", self.key)
+        peers = {number: (url,) for number, url in enumerate(peer_urls, 2)}
+        note = replace(read_member(self.data_dir), cluster_id=CLUSTER, began=Began.FOUNDED)
+        write_member(self.data_dir, replace(note, peers=peers))
+        self.save(
+            KVSHIM_SETUP_FOR="k3s",
+            KVSHIM_BACKUP_TO=self.backups,
+            KVSHIM_BACKUP_KEY_FILE=self.key,
+            ETCD_INITIAL_CLUSTER_STATE="existing",
+        )
+        self.units = {name: set(states) for name, states in RUNNING.items()}
+
+    def restore(self, *arguments):
+        self._capsys.readouterr()
+        assert restore.run(list(map(str, arguments))) == 0
+        return self._capsys.readouterr().out
+
+    def assert_unchanged(self):
+        assert self.units == RUNNING
+        assert read_member(self.data_dir).cluster_id == CLUSTER
+        assert not node_units.UNFINISHED.exists()
+
+    def _answer(self, question):
+        self.questions.append(question)
+        return self.answers.pop(0)
+
+    def _set_up(self, arguments):
+        self.set_up_with = arguments
+        return 0
+
+    def _systemctl(self, verb, *arguments):
+        states, shown = self.units[arguments[-1].removesuffix(".service")], ""
+        if verb == "show":
+            active = "active" if "active" in states else "inactive"
+            enabled = "enabled" if "enabled" in states else "disabled"
+            shown = {"UnitFileState": enabled, "ActiveState": active}.get(arguments[1])
+            shown = shown or f"ActiveState={active}"
+        elif verb == "disable":
+            states.clear()
+        elif verb != "cat":
+            states.add({"start": "active", "enable": "enabled"}[verb])
+        return subprocess.CompletedProcess([], 0, shown, "")
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch, capsys):
+    return Machine(tmp_path, monkeypatch, capsys)
+
+
+@pytest.fixture
+def other_member(tmp_path):
+    """The URL of a server with another CA's certificate, as on a machine that was restored."""
+    certs = write_certs(tmp_path / "certs")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(certs.server_cert, certs.server_key)
+
+    def serve():
+        with suppress(OSError):
+            while connection := server.accept()[0]:
+                with connection, suppress(OSError):
+                    tls.wrap_socket(connection, server_side=True).close()
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        thread = threading.Thread(target=serve)
+        thread.start()
+        yield f"https://127.0.0.1:{server.getsockname()[1]}"
+        server.shutdown(socket.SHUT_RDWR)
+        thread.join()
+
+
+def stopped_member():
+    return f"https://127.0.0.1:{free_ports(1)[0]}"
+
+
+def test_node_shows_the_loss_asks_once_and_prints_the_joins(machine):
+    machine.become_node(stopped_member(), stopped_member())
+    machine.answers = ["yes"]
+
+    output = machine.restore("--at", BEFORE_MISTAKE)
+
+    assert len(machine.questions) == 1
+    assert wording("restore.unretained", names="photos") in output
+    assert "GitOps" in output
+    assert commands(output, "kvshim restore") == [["kvshim", "restore", "--at", BEFORE_MISTAKE]]
+    assert machine.units == {"k3s": set(), "kvshim": set()}
+    assert node_units.UNFINISHED.exists()
+    assert read_member(machine.data_dir).began is Began.RESTORED
+    (kept,) = machine.data_dir.glob("backups/*")
+    assert read_member(kept).cluster_id == CLUSTER
+    assert f"--backup-to={machine.backups}" in machine.set_up_with
+    assert [line[3] for line in commands(output, "kvshim join")] == ["--replace-cluster=c1"] * 2
+
+
+def test_answer_no_changes_nothing_and_says_how_to_start_the_others(machine):
+    machine.become_node(stopped_member())
+    machine.answers = ["no"]
+    with pytest.raises(KvshimError, match="systemctl enable --now kvshim k3s"):
+        machine.restore()
+    machine.assert_unchanged()
+
+
+def test_member_that_answers_is_refused_before_the_question(machine, other_member):
+    machine.become_node(other_member)
+    with pytest.raises(KvshimError, match=pattern(wording("restore.members_run"))) as refusal:
+        machine.restore("--at", BEFORE_MISTAKE)
+    machine.assert_unchanged()
+    restored, stop, again, _drill = refusal.value.steps
+    assert "add-node" in restored.text
+    assert stop.command == "systemctl disable --now k3s kvshim"
+    assert again.command == f"kvshim restore --at {BEFORE_MISTAKE}"
+
+
+def test_member_that_starts_during_the_restore_undoes_the_stop(machine, other_member, monkeypatch):
+    machine.become_node(stopped_member())
+    ask, calls = restore_guided.running_members, []
+
+    def with_late_member(data_dir, peers):
+        calls.append(peers)
+        return ask(data_dir, [replace(peers[0], peer_urls=(other_member,))] if calls[1:] else peers)
+
+    monkeypatch.setattr(restore_guided, "running_members", with_late_member)
+    with pytest.raises(KvshimError, match=pattern(wording("restore.members_run"))):
+        machine.restore("--in-place")
+    assert len(calls) == 2
+    machine.assert_unchanged()
+
+
+def test_lack_of_space_is_refused_before_the_question(machine, monkeypatch):
+    machine.become_node()
+    monkeypatch.setattr(restored_member, "SPARE_BYTES", 1 << 60)
+    with pytest.raises(KvshimError, match="free up space"):
+        machine.restore()
+    machine.assert_unchanged()
+
+
+def test_k3s_with_its_own_store_is_not_stopped(machine):
+    machine.become_node()
+    MadeUpHost(machine.root).write(ON_SQLITE)
+    with pytest.raises(KvshimError, match=pattern(wording("setup.other_store"))):
+        machine.restore("--in-place")
+    machine.assert_unchanged()
+
+
+def test_node_restores_its_own_cluster_from_a_shared_destination(machine):
+    machine.become_node()
+    back_up(machine.backups, 0xC2)
+    assert "the cluster c1 " in machine.restore("--dry-run")
+    assert "the cluster c2 " in machine.restore("--dry-run", "--cluster", "c2")
+    os.rename(next(machine.backups.glob("*c1")), machine.root / "gone")
+    with pytest.raises(KvshimError, match="--cluster: c2"):
+        machine.restore("--in-place")
+
+
+def test_moment_that_local_backups_lack_points_to_the_other_members(machine, monkeypatch):
+    machine.become_node(stopped_member())
+    monkeypatch.setattr(service_variables, "SERVICE_BACKUP_DIR", machine.backups)
+    with pytest.raises(KvshimError, match="`kvshim backup list` there"):
+        machine.restore("--at", format_moment(BEGIN_MS - 60_000))
+
+
+def test_copy_is_only_a_source_and_a_second_restore_names_the_first_cluster(machine):
+    machine.become_node(stopped_member())
+    copy = machine.backups.rename(machine.root / "copy")
+    for _ in range(2):
+        output = machine.restore("--in-place", "--from", copy)
+    assert f"--backup-to={machine.backups}" in machine.set_up_with
+    assert replacing_options(machine.data_dir) == ["--replace-cluster=c1"]
+    (repeated,) = commands(output, "kvshim restore")
+    assert repeated[2:] == ["--from", str(copy), "--in-place"]
+
+    write_member(machine.data_dir, replace(read_member(machine.data_dir), peers={2: ("url",)}))
+    assert replacing_options(machine.data_dir) == []
+
+
+def test_repeated_restore_keeps_the_files_of_an_interrupted_swap_together(machine, monkeypatch):
+    machine.become_node()
+
+    def move_the_log_only(directory, folder):
+        (directory / "raft.db").rename(folder / "raft.db")
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(replacing, "move_member", move_the_log_only)
+        assert restore.run(["--in-place"]) == 130
+    assert machine.units == {"k3s": set(), "kvshim": set()}
+    machine.restore("--in-place")
+    for kept in machine.data_dir.glob("backups/*"):
+        assert {"raft.db", "kv-1.db", "member.json"} <= set(os.listdir(kept))
+
+
+def test_bare_machine_asks_until_it_can_read_the_backups(machine):
+    back_up(machine.backups)
+    wrong = (machine.root / "typo", new_backup_key())
+    machine.answers = [*map(str, (wrong[0], machine.backups, wrong[1], KEY)), "", "yes"]
+
+    output = machine.restore()
+
+    assert not machine.answers
+    assert KEY not in output + shlex.join(machine.set_up_with)
+    assert {"--backup-to=/var/backups/kvshim", "--setup-for=k3s"} <= set(machine.set_up_with)
+
+
+def test_bare_machine_asks_the_members_of_the_backup(machine, other_member):
+    back_up(machine.backups, peer_url=other_member)
+    source = ("--from", machine.backups, "--key-file", machine.key, "--in-place")
+    with pytest.raises(CommandUsageError, match="--backup-to"):
+        machine.restore(*source)
+    with pytest.raises(KvshimError, match=pattern(wording("restore.members_run"))):
+        machine.restore(*source, "--", "--backup-to=/var/backups/kvshim")
+    assert not list(machine.data_dir.glob("**/*.db"))
+
+
+def test_printed_setup_does_not_name_a_copy_that_the_service_cannot_reach(machine, monkeypatch):
+    back_up(machine.backups)
+    monkeypatch.setattr(service, "_HIDDEN", (machine.root,))
+    source = ("--from", machine.backups, "--key-file", machine.key)
+    (setup,) = commands(machine.restore(*source, "--data-dir", machine.data_dir), "kvshim setup")
+    assert "--backup-to=/var/backups/kvshim" in setup
+
+
+@pytest.mark.parametrize("option", ["--dry-run", "--rehearse", "--replace", "--data-dir=/none"])
+def test_released_forms_are_never_guided(machine, option):
+    machine.become_node()
+    with pytest.raises(CommandUsageError, match="--in-place"):
+        machine.restore("--in-place", option)
+    with suppress(CommandUsageError):
+        machine.restore(option.replace("/none", str(machine.root / "new")))
+    assert not machine.questions
+    machine.assert_unchanged()
+
+
+def test_script_without_the_flag_is_refused_as_before(machine, monkeypatch):
+    machine.become_node()
+    monkeypatch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: False))
+    with pytest.raises(CommandUsageError, match=r"^missing --data-dir.*--in-place"):
+        machine.restore("--from", machine.backups, "--yes")
+    machine.assert_unchanged()
+
+
+def test_restore_with_the_services_key_encrypts_the_new_backups(machine):
+    machine.become_node()
+    output = machine.restore("--data-dir", machine.root / "new")
+    assert says(output, f"--backup-key-file={machine.key}")
+    assert backup.run(["verify", str(machine.backups)]) == 0
+
+
+@pytest.mark.parametrize("name", ["AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID"])
+def test_saved_credentials_go_only_to_the_saved_endpoint(machine, name):
+    saved = {"AWS_ENDPOINT_URL": "http://127.0.0.1:1", "AWS_ACCESS_KEY_ID": "saved"}
+    machine.save(**saved)
+    os.environ[name] = "own"
+    use_service_credentials()
+    assert {each: os.environ.get(each) for each in saved} == dict.fromkeys(saved) | {name: "own"}
+    del os.environ[name]
+    use_service_credentials()
+    assert os.environ.items() >= saved.items()
+
+
+# -- The other machines
+
+
+def test_join_moves_only_the_named_clusters_data(tmp_path):
+    assert not old_cluster.is_held(tmp_path, {CLUSTER})
+    write_member(tmp_path, MemberNote(CLUSTER, 1))
+    assert old_cluster.is_held(tmp_path, {CLUSTER, 0xC2})
+    assert not old_cluster.is_held(tmp_path, {0xC2})
+
+
+def test_join_changes_nothing_until_a_voter_has_accepted_the_token(machine):
+    machine.become_node()
+    config = service_settings.config_of(service_settings.with_service_settings([]))
+    with pytest.raises(KvshimError):
+        old_cluster.set_aside(config, JoinToken(bytes(16), "0" * 64), "127.0.0.1:1", asks=False)
+    machine.assert_unchanged()
+
+
+@pytest.mark.parametrize(
+    "option", ["--replace-cluster=c1", "--replace-cluster=c1,", "--replace-cluster"]
+)
+def test_join_refuses_the_option_outside_its_command(option):
+    with pytest.raises(CommandUsageError, match="--replace-cluster needs"):
+        join.run(["127.0.0.1:1", option])
