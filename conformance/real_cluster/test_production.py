@@ -1,7 +1,5 @@
 """docs/production.md on bare machines: with a bucket, with a share, and with neither."""
 
-import re
-import signal
 import time
 from pathlib import Path
 
@@ -9,49 +7,36 @@ import pytest
 
 from conformance.distributions.k3s_bootstrap import K3S, NEWER_FILES, OTHER_TOKEN
 from conformance.real_cluster import host, member_down, production
-from conformance.real_cluster.bare_disk import LEDGER_KUBECONFIG, bare_disk
+from conformance.real_cluster.bare_disk import bare_disk
 from conformance.real_cluster.blocks import block
-from conformance.real_cluster.lab import API_SERVERS, Lab
+from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.node import CommandFailed, Node
 from conformance.real_cluster.production import (
     BACKUP_KEY,
-    BACKUPS_QUESTION,
     BUCKET,
-    CERTIFICATES,
-    KEY_QUESTION,
     LOCAL,
-    S3_QUESTIONS,
     SHARE,
-    URL_QUESTIONS,
     log_in,
-    outside,
     printed,
+)
+from conformance.real_cluster.production_steps import (
+    KEY,
+    RPO_SECONDS,
+    boot,
+    check,
+    entries,
+    first_machine,
+    join_commands,
+    keep_key,
+    run,
+    second_and_third,
+    set_up,
 )
 from conformance.real_cluster.session import Session
 from conformance.real_cluster.story import Story
 from kvshim.cli.cluster.status import NEEDS_ATTENTION
-from tests.support.waiting import wait_until
 
 COMMANDS_MAX = 13
-RPO_SECONDS = 10
-JOIN_LINE = "10.0.0.1:2380#…"
-QUESTIONS = {
-    BUCKET: [BACKUPS_QUESTION, *S3_QUESTIONS, KEY_QUESTION, *URL_QUESTIONS],
-    SHARE: [BACKUPS_QUESTION, KEY_QUESTION, *URL_QUESTIONS],
-    LOCAL: [BACKUPS_QUESTION, *URL_QUESTIONS],
-}
-
-CTRL_C, KILL = signal.SIGINT, signal.SIGKILL
-KEY, URLS = "/etc/kvshim/backup.key", "/etc/kvshim/notify.urls"
-JOINED, STARTED = "/var/lib/kvshim/joined.json", "/var/lib/kvshim/raft.db"
-CERTIFIED = f"{CERTIFICATES}/client.crt"
-INTERRUPTS = {
-    (SHARE, 1): [(CTRL_C, KEY_QUESTION), (KILL, KEY), (CTRL_C, STARTED), (KILL, CERTIFIED)],
-    (SHARE, 2): [(KILL, JOINED), (CTRL_C, STARTED), (KILL, CERTIFIED)],
-    (LOCAL, 1): [(KILL, STARTED), (CTRL_C, CERTIFIED)],
-    (LOCAL, 3): [(CTRL_C, URLS), (KILL, STARTED)],
-}
-"""By destination and machine: each signal, with the file or the question that it waits for."""
 
 
 @pytest.fixture
@@ -60,91 +45,7 @@ def disk() -> Path:
     return bare_disk()
 
 
-def interrupt(shell: Session, command: str, number: int, point: str) -> None:
-    node = shell.node
-
-    def is_there() -> bool:
-        return node.path(point).exists() if point.startswith("/") else shell.asks(point)
-
-    def send() -> None:
-        if number == CTRL_C:
-            shell.press("\x03")
-        else:  # the child of sudo
-            node.run("kill -KILL $(pgrep --parent $(pgrep --newest --exact sudo))")
-
-    assert "Traceback" not in shell.interrupt(command, is_there, send)
-
-
-def set_up(lab: Lab, shell: Session, command: str) -> str:
-    """Run `setup` or a join, which must end well, and must have sent a test message."""
-    receiver = outside(lab).receiver
-    before = len(receiver.of("test", shell.node.name))
-    output = shell.run(command)
-    assert re.search(r"(?m)^OK\b", output), output
-    assert len(receiver.of("test", shell.node.name)) > before, receiver.messages
-    return output
-
-
-def set_up_despite_interrupts(lab: Lab, shell: Session, command: str) -> str:
-    """The operator keeps the key that was shown last."""
-    interrupts = INTERRUPTS.get((lab.notes["destination"], shell.node.number), [])
-    for number, point in interrupts:
-        interrupt(shell, command, number, point)
-        keep_key(lab, shell)
-        assert not shell.node.succeeds("command -v k3s")
-    output = set_up(lab, shell, command)
-    keep_key(lab, shell)
-    if " join " in command:
-        assert shell.asked == []
-    elif not interrupts:
-        assert shell.asked == QUESTIONS[lab.notes["destination"]]
-    return output
-
-
-def keep_key(lab: Lab, shell: Session) -> None:
-    for key in BACKUP_KEY.findall(shell.shown):
-        lab.notes["key"] = key
-
-
-def join_commands(lab: Lab, line: str = "sudo kvshim join …") -> list[str]:
-    values = {JOIN_LINE: line.removeprefix("sudo kvshim join "), "TOKEN…": lab.notes["token"]}
-    return entries(block("production-join", values))
-
-
-def entries(text: str) -> list[str]:
-    """What the operator enters at each prompt: a line that ends in && continues."""
-    return re.split(r"(?<!&&)\n", text.strip())
-
-
 # -- Steps
-
-
-def boot(lab):
-    """On the second, another user has the uid that the package gives to kvshim on the others."""
-    production.add_machines(lab, 1, 2, 3)
-    lab[2].run("echo 'u other -' | systemd-sysusers -")
-
-
-def first_machine(lab):
-    install, setup = entries(block("production-first"))
-    with log_in(lab, lab[1]) as shell:
-        shell.run(install)
-        lab.notes["token"] = set_up_despite_interrupts(lab, shell, setup).splitlines()[-1]
-    lab.start_ledger(lab[1].read(LEDGER_KUBECONFIG), servers=API_SERVERS[:3])
-
-
-def second_and_third(lab):
-    uids = set()
-    for node in (lab[2], lab[3]):
-        with log_in(lab, lab[1]) as shell:
-            (line,) = printed(shell.run(block("production-add").strip()), "join")
-        lab.notes.setdefault("join lines", []).append(line)
-        install, join = join_commands(lab, line)
-        with log_in(lab, node) as shell:
-            shell.run(install)
-            uids.add(node.run("id -u kvshim"))
-            set_up_despite_interrupts(lab, shell, join)
-    assert len(uids) == 2, "the package must have chosen different uids"
 
 
 def read_status(lab):
@@ -158,14 +59,6 @@ def count_commands(lab):
     """Each part of a chain counts."""
     typed = lab.notes["transcript"]
     assert len(typed) + sum(each.count("&&\n") for each in typed) <= COMMANDS_MAX
-
-
-def check(lab):
-    production.check_cluster(lab)
-    production.check_secrets(lab)
-    wait_until(lambda: outside(lab).receiver.heartbeats, 90)
-    for node in lab.nodes:  # or an empty disk would begin a second cluster
-        assert node.succeeds("grep -E '^ETCD_INITIAL_CLUSTER_STATE=.?existing' /etc/default/kvshim")
 
 
 def switch_off_one(lab):
@@ -221,11 +114,6 @@ def lose_machines_and_restore(lab):
             set_up(lab, shell, join)
     assert_other_tokens_are_refused(lab, others[0], k3s)
     lab.each(new, lambda node: run(lab, node, k3s))
-
-
-def run(lab: Lab, node: Node, command: str) -> None:
-    with log_in(lab, node) as shell:
-        shell.run(command)
 
 
 def assert_other_tokens_are_refused(lab: Lab, node: Node, install: str) -> None:

@@ -20,9 +20,7 @@ from conformance.real_cluster.production import (
     log_in,
     printed,
 )
-from conformance.real_cluster.session import Session
-from conformance.real_cluster.story import Story
-from conformance.real_cluster.test_production import (
+from conformance.real_cluster.production_steps import (
     CTRL_C,
     KILL,
     RPO_SECONDS,
@@ -31,12 +29,13 @@ from conformance.real_cluster.test_production import (
     first_machine,
     interrupt,
     join_commands,
+    run,
     second_and_third,
     set_up,
 )
+from conformance.real_cluster.session import Session
+from conformance.real_cluster.story import Story
 from tests.support.messages import says, wording
-
-pytestmark = pytest.mark.nightly(part="real-cluster-restore")
 
 STOP, REFUSED = block("restore-stop").strip(), (1,)
 UNFINISHED, KEPT = "/etc/kvshim/restore.unfinished", "/var/lib/kvshim/backups"
@@ -56,11 +55,6 @@ spec:
 def disk() -> Path:
     host.require()
     return bare_disk()
-
-
-def run(lab: Lab, node: Node, command: str, codes=(0,)) -> str:
-    with log_in(lab, node) as shell:
-        return shell.run(command, codes)
 
 
 def make_mistake(lab: Lab) -> float:
@@ -287,19 +281,23 @@ def tell(story: Story, destination: str, *steps) -> None:
         production.save_transcript(story.lab, story.name)
 
 
+@pytest.mark.nightly(part="real-cluster-restore")
 def test_restore_bucket(story):
     steps = (go_back_alone, second_and_third, go_back, read_backups_while_stopped)
     tell(story, BUCKET, *steps, check)
 
 
+@pytest.mark.nightly(part="real-cluster-restore")
 def test_restore_share(story):
     tell(story, SHARE, go_back_alone, second_and_third, go_back, restore_from_copy, check)
 
 
+@pytest.mark.nightly(part="real-cluster-restore")
 def test_restore_local(story):
     tell(story, LOCAL, go_back_alone, second_and_third, go_back, check)
 
 
+@pytest.mark.nightly(part="real-cluster-restore")
 def test_restore_interrupted(story):
     def mistakes_and_interruptions(lab):
         """One step, since no API server takes writes in between."""

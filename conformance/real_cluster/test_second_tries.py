@@ -15,6 +15,7 @@ from conformance.real_cluster.bare_disk import bare_disk
 from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.node import Node
 from conformance.real_cluster.production import LOCAL, SHARE, log_in, printed
+from conformance.real_cluster.production_steps import run
 from conformance.real_cluster.session import Session
 from conformance.real_cluster.story import Story
 from kvshim.admin.status_codes import StatusCode
@@ -29,11 +30,6 @@ REFUSED, MAY_WARN = (1, 2), (0, NEEDS_ATTENTION)
 def disk() -> Path:
     host.require()
     return bare_disk()
-
-
-def run(lab: Lab, node: Node, command: str, codes=(0,)) -> str:
-    with log_in(lab, node) as shell:
-        return shell.run(command, codes)
 
 
 def follow(shell: Session, refusal: str, condition: str, repeated: str = "") -> str:

@@ -245,7 +245,7 @@ def test_member_that_starts_during_the_restore_undoes_the_stop(machine, other_me
 def test_lack_of_space_is_refused_before_the_question(machine, monkeypatch):
     machine.become_node()
     monkeypatch.setattr(restored_member, "SPARE_BYTES", 1 << 60)
-    with pytest.raises(KvshimError, match="free up space"):
+    with pytest.raises(KvshimError, match=pattern(wording("store.no_space_for_copy"))):
         machine.restore()
     machine.assert_unchanged()
 

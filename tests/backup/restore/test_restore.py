@@ -22,7 +22,7 @@ from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
 from kvshim.base.errors import KvshimError, StartupError
 from kvshim.base.types import LeaseID
 from kvshim.cli.admin_options import CommandUsageError
-from kvshim.cli.data import restore
+from kvshim.cli.data import restore, restore_member
 from kvshim.config.role_numbers import RoleNumbers
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim import member_pb2
@@ -431,7 +431,7 @@ def test_restore_without_an_address_finds_its_own(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    monkeypatch.setattr(restore, "own_host", lambda: "10.1.2.3")
+    monkeypatch.setattr(restore_member, "own_host", lambda: "10.1.2.3")
     arguments = ["--from", f"file://{shared_backups.place}", "--data-dir", str(tmp_path / "new")]
     assert restore.run(arguments) == 0
     printed = capsys.readouterr().out
