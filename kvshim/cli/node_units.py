@@ -48,8 +48,7 @@ def stop(kind: SetupFor, undo: ExitStack) -> None:
     """
     say(f"Stopping {names(kind)}.")
     if not exists(UNFINISHED):
-        with os_errors_as(ServiceError, f"cannot write {UNFINISHED}"):
-            systemd.write(UNFINISHED, "")
+        mark_unfinished()
         undo.callback(UNFINISHED.unlink)
     for unit in _units(kind):
         if systemctl("cat", unit).returncode:
@@ -60,6 +59,12 @@ def stop(kind: SetupFor, undo: ExitStack) -> None:
             undo.callback(systemctl, "enable", unit)
         if (done := systemctl("disable", "--now", unit)).returncode:
             raise ServiceError(f"cannot stop {unit}: {' '.join(done.stderr.split())}")
+
+
+def mark_unfinished() -> None:
+    """Raises `ServiceError`."""
+    with os_errors_as(ServiceError, f"cannot write {UNFINISHED}"):
+        systemd.write(UNFINISHED, "")
 
 
 def start_k3s() -> Iterator[str]:

@@ -222,6 +222,7 @@ def _restore_on_bare_machine(request: GuidedRestore, node: NodeFlags, scratch: P
         say(*by_hand_lines(node, made, starts=False, is_newest=choice.is_newest))
         return 0
     is_unencrypted = not choice.key_file and (destination == source or request.is_confirmed)
+    node_units.mark_unfinished()
     return _set_up(node, made, *["--no-encryption"] * is_unencrypted)
 
 

@@ -82,10 +82,10 @@ def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
                 f"For an empty cluster instead, `{as_root('kvshim setup --new-cluster')}` prints"
                 " the steps."
             )
-    elif target.has_run and is_restored:
-        next_steps += _restored_lines(target, config)
-    elif target.has_run and needs_certificate:
+    elif target.has_run and needs_certificate and not is_restored:
         next_steps += target.restart_lines("so that it uses the new certificate")
+    if is_restored:
+        next_steps += _restored_lines(target, config)
     to_keep = [] if has_fetched else list(_keep_lines(plan, target))
     for lines in filter(None, (to_keep, next_steps, for_others, problems)):
         say("", *lines)
@@ -145,10 +145,10 @@ def _finish_restore(target: SetupTarget, status: NodeStatus) -> Iterator[str]:
 
 
 def _restored_lines(target: SetupTarget, config: Config) -> Iterator[str]:
-    if target.kind is not SetupFor.K3S:
+    if target.kind is not SetupFor.K3S and target.has_run:
         yield from target.restart_lines("so that it uses the restored cluster")
     agents = "K3s on each agent" if target.kind is SetupFor.K3S else "the kubelet on each worker"
-    yield f"Restart {agents}, if you have any: its caches are newer than the restored state."
+    yield f"Once all servers run, restart {agents}: its caches are newer than the data."
     if awaited_clusters(config.data_dir):
         yield (
             "The pods of a server that has not joined are evicted after about five minutes."
