@@ -246,7 +246,7 @@ def restore_from_copy(lab):
     lab.each(lab.nodes[1:], lambda node: node.cut_power())
     for node in lab.nodes[1:]:
         lab.destroy(node)
-    lab[1].run("systemctl stop kvshim; kvshim recover --from-this-node --accept-data-loss")
+    lab[1].run("systemctl stop kvshim; kvshim recover --from-this-node --yes")
     lab[1].run("systemctl start kvshim")
     install, join = join_commands(lab)
     two, three = production.add_machines(lab, 2, 3)
