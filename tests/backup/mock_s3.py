@@ -6,6 +6,7 @@ import base64
 import hashlib
 import os
 import re
+import ssl
 import threading
 import time
 from collections import Counter
@@ -34,8 +35,10 @@ class MockS3:
     """Or "ignored", or "of files": obeyed only if a file has that name."""
     cut_requests: set[tuple[str, int]] = field(default_factory=set)
     """Kinds and numbers of the requests whose answer breaks off."""
-    refusals: dict[str, tuple[int, str]] = field(default_factory=dict)
-    """Status and code of the answer to all requests of a kind."""
+    refusals: dict[str, tuple[int, str] | tuple[int, str, str]] = field(default_factory=dict)
+    """Status, code and perhaps message of the answer to all requests of a kind."""
+    signer: str = ""
+    """If set, the only KEY_ID/REGION that may sign a request."""
     rewrite_seconds: float = 0.0
     """A second write of a file within this time is refused, as by Cloudflare R2."""
     written_at: dict[str, float] = field(default_factory=dict)
@@ -77,12 +80,24 @@ class _Handler(BaseHTTPRequestHandler):
             self.s3.silence.wait(60)
         if self.kind in self.s3.refusals:
             self.refuse(*self.s3.refusals[self.kind])
+        elif self.s3.signer and (code := self.signature_error()):
+            self.refuse(403, code)
+        elif self.kind == "list" and self.name:
+            self.refuse(404, "NoSuchBucket")
         elif self.kind == "put" and self.s3.rewrite_seconds and not self.admit_write():
             self.refuse(429, "TooManyRequests")
         else:
             getattr(self, f"on_{self.kind}")()
 
     do_GET = do_PUT = do_POST = do_HEAD = do_DELETE = handle_request
+
+    def signature_error(self) -> str:
+        key, _, region = re.search(r"Credential=(\S+)", self.headers["Authorization"])[1].split(
+            "/"
+        )[:3]
+        if not self.s3.signer.startswith(f"{key}/"):
+            return "InvalidAccessKeyId"
+        return "" if self.s3.signer == f"{key}/{region}" else "AuthorizationHeaderMalformed"
 
     def admit_write(self) -> bool:
         now, last = time.monotonic(), self.s3.written_at.get(self.path)
@@ -222,15 +237,19 @@ class _Server(ThreadingHTTPServer):
 
 
 @contextmanager
-def mock_s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[MockS3]:
+def mock_s3(monkeypatch: pytest.MonkeyPatch, tls: ssl.SSLContext | None = None) -> Iterator[MockS3]:
     """Serve `URL` inside the block, and point the environment at it."""
     with _Server(("127.0.0.1", 0), _Handler) as server:
         server.s3 = MockS3()
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         for name in [name for name in os.environ if name.startswith("AWS_")]:
             monkeypatch.delenv(name)
         monkeypatch.setenv("AWS_ACCESS_KEY_ID", "test-id")
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test-secret")
-        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
+        monkeypatch.setenv(
+            "AWS_ENDPOINT_URL", f"http{'s' * bool(tls)}://127.0.0.1:{server.server_port}"
+        )
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
             yield server.s3

@@ -18,6 +18,7 @@ from kvshim.backup.destination.object_settings import (
     client_of,
     config_of,
     has_identity,
+    remove_bucket_from_endpoint,
     tidy,
 )
 from kvshim.config.backup_url import CLOUD_FILES
@@ -81,6 +82,7 @@ class Clients:
     def __init__(self, url: str, limits: RequestTimes) -> None:
         cloud = CLOUDS[url.partition(":")[0]]
         tidy(os.environ, cloud)
+        remove_bucket_from_endpoint(os.environ, url)
         self._url = url
         self._limits = limits
         self._options: dict[str, Any] = client_of(os.environ, cloud)

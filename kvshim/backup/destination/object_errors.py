@@ -36,6 +36,10 @@ _NO_PARTS: Final = (
 _CLOCK: Final = "rejected the request because of clock skew: correct this machine's clock"
 _FULL: Final = "is full: free up space or raise its quota"
 _IMMUTABLE: Final = "does not allow overwriting files: use a {bucket} without a retention policy"
+_CAPPED: Final = (
+    "refused the request, because a cap of the account is exceeded: raise it in the provider's "
+    "console, and see docs/backups.md#requests-and-traffic"
+)
 _BUSY: Final = "is overloaded or unavailable: try again later"
 
 _NO_BUCKET_CODES: Final = ("NoSuchBucket", "ContainerNotFound", "InvalidBucketName")
@@ -80,6 +84,8 @@ _LOCKED: Final = (
     r"|<Code>(?:BlobImmutable|ObjectLocked|RetentionPolicyNotMet|ObjectUnderActiveHold)"
 )
 
+_CAP: Final = r"(?i)(?:\b|_)cap[ _]exceeded"
+
 _INTERRUPTED: Final = (
     r"IncompleteMessage|ConnectionReset|BrokenPipe|UnexpectedEof|kind: (?:Interrupted|Decode)"
     # The library resumes an interrupted download with a range request, which some servers
@@ -103,9 +109,15 @@ _BY_TEXT: Final = (
         "has a certificate signed by an unknown CA: set {ca} to that CA's certificate file",
     ),
     (
-        r"InvalidCertificate",
+        r"CaUsedAsEndEntity",
+        "has a certificate that is marked as a CA, as self-signed ones often are: make the server "
+        "a new one, with `-addext basicConstraints=CA:FALSE` for openssl, and name it in {ca}",
+    ),
+    (
+        r"InvalidCertificate\(\s*(?:Expired|NotValid)",
         "has an invalid certificate: it has expired or is for a different host name",
     ),
+    (r"InvalidCertificate", "has a certificate that cannot be verified: check it, and {ca}"),
     (r"InvalidContentType", "does not use TLS: use http:// in {endpoint}"),
     (r"ConnectionRefused", "refused the connection: check {endpoint}"),
     (r"Unreachable", "is unreachable: check {endpoint} and the network"),
@@ -197,6 +209,8 @@ def describe_delete_error(error: Exception) -> str:
     message = "refused to delete files"
     if re.search(_LOCKED, str(error)):
         message += ": Object Lock or a retention policy protects them"
+    elif re.search(_CAP, str(error)):
+        message += ": a cap of the account is exceeded"
     elif _status(error) == "403" or _code(error) == "AccessDenied":
         message += ": the credentials or the bucket's policy do not allow it"
     return _with_answer(message, error)
@@ -216,6 +230,10 @@ def describe_error(error: Exception, cloud: Cloud) -> str:
     message = _BY_CODE.get(code) or _BY_STATUS.get(status)
     if re.search(_LOCKED, text):
         message = _IMMUTABLE
+    elif re.search(_CAP, text):
+        message = _CAPPED
+    elif status == "403" and not code:  # the response to HEAD gives no reason
+        message = f"{_RIGHTS}, and that no cap of the account is exceeded"
     if message is None and status.startswith("5"):
         message = _BUSY
     if message is None:

@@ -33,6 +33,11 @@ class Cloud:
     aliases: Mapping[str, str] = field(default_factory=dict)
     """Variables of the cloud's own tools, and the obstore settings that they map to."""
 
+    @property
+    def endpoint(self) -> str:
+        """The one of `endpoints` that the manual names."""
+        return next(name for name in self.endpoints if not name.endswith("_S3"))
+
 
 CLOUDS: Final = {
     "s3": Cloud(
@@ -96,6 +101,14 @@ def tidy(environ: MutableMapping[str, str], cloud: Cloud) -> None:
             environ[name] = meant
 
 
+def remove_bucket_from_endpoint(environ: MutableMapping[str, str], url: str) -> None:
+    """Some consoles show the endpoint with the bucket, which obstore would append once more."""
+    if url.startswith("s3://") and not _is_on(environ, "AWS_VIRTUAL_HOSTED_STYLE_REQUEST"):
+        bucket = re.escape(url.split("/")[2])
+        for name in environ.keys() & set(CLOUDS["s3"].endpoints):
+            environ[name] = re.sub(rf"(?<=[^/])/{bucket}/?$", "", environ[name])
+
+
 def config_of(environ: Mapping[str, str], cloud: Cloud) -> dict[str, str]:
     """Settings that obstore does not find in the environment."""
     return {setting: environ[name] for name, setting in cloud.aliases.items() if name in environ}
@@ -109,18 +122,27 @@ def client_of(environ: Mapping[str, str], cloud: Cloud) -> dict[str, bool | byte
             _check_endpoint(name, environ[name])
             if environ[name].lower().startswith("http://"):
                 options["allow_http"] = True  # the endpoint is explicitly http://
-    if environ.get(f"{cloud.prefix}ALLOW_HTTP", "").lower() in ("1", "true", "yes", "on"):
+    if _is_on(environ, f"{cloud.prefix}ALLOW_HTTP"):
         options["allow_http"] = True
     if (bundle := environ.get("AWS_CA_BUNDLE")) is not None and cloud.prefix == "AWS_":
-        with os_errors_as(DestinationError, f"cannot read AWS_CA_BUNDLE ({bundle})"):
+        with os_errors_as(DestinationError, f"cannot read AWS_CA_BUNDLE ({shown_value(bundle)})"):
             options["root_certificate"] = Path(bundle).read_bytes()
     return options
 
 
+def endpoint_of(environ: Mapping[str, str], cloud: Cloud) -> str:
+    """The URL that the variables name; empty for the cloud's own."""
+    return next((environ[name] for name in cloud.endpoints if name in environ), "")
+
+
+def shown_value(value: str) -> str:
+    """Without a password, and without further assignments that were written on its line."""
+    return re.sub(r"(?s)\s*\w+\s*=.*", " ...", redacted_url(value))
+
+
 def endpoint_host(environ: Mapping[str, str], cloud: Cloud) -> str:
     """The host that the variables name; empty for the cloud's own."""
-    url = next((environ[name] for name in cloud.endpoints if name in environ), "")
-    return re.sub(r"^\w+://\[?|]?(:\d+)?(/.*)?$", "", url)
+    return re.sub(r"^\w+://\[?|]?(:\d+)?(/.*)?$", "", endpoint_of(environ, cloud))
 
 
 def has_identity(environ: Mapping[str, str], cloud: Cloud) -> bool:
@@ -128,9 +150,13 @@ def has_identity(environ: Mapping[str, str], cloud: Cloud) -> bool:
     return any(name in environ for name in cloud.identity)
 
 
+def _is_on(environ: Mapping[str, str], name: str) -> bool:
+    return environ.get(name, "").lower() in ("1", "true", "yes", "on", "y")
+
+
 def _check_endpoint(name: str, url: str) -> None:
     scheme, separator, rest = url.partition("://")
-    shown = redacted_url(url)
+    shown = shown_value(url)
     if not separator or scheme.lower() not in ("http", "https"):
         raise DestinationError(f"{name} is {shown}: it must start with https:// or http://")
     if not rest or re.search(r"[\s?#@\"<>\\^`{|}]", rest):

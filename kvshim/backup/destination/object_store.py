@@ -44,7 +44,7 @@ from kvshim.backup.destination.object_errors import (
     was_unsupported,
 )
 from kvshim.backup.destination.object_listing import ObjectListing
-from kvshim.backup.destination.object_settings import CLOUDS, has_identity
+from kvshim.backup.destination.object_settings import CLOUDS, endpoint_of, has_identity, shown_value
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 
 if TYPE_CHECKING:
@@ -91,6 +91,12 @@ class ObjectStore:
     @property
     def id(self) -> str:
         return redacted_url(self._url)
+
+    @property
+    def _tried(self) -> str:
+        """The bucket and its server, for an error."""
+        endpoint = shown_value(endpoint_of(os.environ, self._cloud))
+        return f"{self.id} at {endpoint or self._cloud.domain}"
 
     async def put(self, name: str, data: bytes, repeats: int = _REPEATS) -> None:
         def send() -> Awaitable[object]:
@@ -304,7 +310,7 @@ class ObjectStore:
                 reason += note
             elif not has_identity(os.environ, self._cloud):
                 reason += f", or this machine has no cloud identity: set {self._cloud.credentials}"
-            raise DestinationError(f"{self.id} {reason}") from None
+            raise DestinationError(f"{self._tried} {reason}") from None
 
     async def _try(self, begin: Callable[[], Awaitable[_T]]) -> _T:
         try:
@@ -312,7 +318,7 @@ class ObjectStore:
         except TimeoutError:
             raise
         except Exception as error:  # the library raises several unrelated types
-            message = f"{self.id} {describe_error(error, self._cloud)}"
+            message = f"{self._tried} {describe_error(error, self._cloud)}"
             if message.endswith(TIMED_OUT):
                 message += await dns_note(self._cloud)
             kind = DestinationError

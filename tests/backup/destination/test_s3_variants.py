@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import threading
 from pathlib import Path
@@ -185,5 +186,5 @@ async def test_every_call_to_a_silent_server_says_that_it_does_not_answer(s3: Mo
         place.delete(["c/5"]),
         return_exceptions=True,
     )
-    said = f"{URL} {wording('object_store.timeout')}"
+    said = f"{URL} at {os.environ['AWS_ENDPOINT_URL']} {wording('object_store.timeout')}"
     assert {(type(each), str(each)) for each in failures} == {(DestinationError, said)}
