@@ -6,11 +6,11 @@ import os
 import pwd
 import re
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import chain, count
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from kvshim.advice.detection import own_runner
 from kvshim.advice.machine import Machine
@@ -23,8 +23,19 @@ from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 _OWN_NAME: Final = re.compile(r"kvshim-backups|unfinished|[0-9a-f]{16}")
 """kvshim's entries in a backup folder. The others keep their owner."""
 
+MOUNTS: Final = Path("/proc/self/mounts")
+_WITHOUT_OWNERS: Final = ("cifs", "smb3", "vfat", "exfat", "fuseblk", "vboxsf")
+"""File systems on which a mount option decides who owns all files."""
+
 SHARED_UID: Final = 2379
 """Probably free on all members: `useradd` counts down from 999, or up from 1000."""
+
+
+class _Mount(NamedTuple):
+    source: str
+    point: Path
+    kind: str
+    options: Sequence[str]
 
 
 @contextmanager
@@ -47,6 +58,8 @@ def naming_cure(folder: Path, data_dir: Path) -> Iterator[None]:
 def _cure(folder: Path, path: Path, data_dir: Path) -> list[Step]:
     """`path` is the file that was denied, or the last directory on the way to it."""
     uid, about = os.geteuid(), path.stat()
+    if uid not in (0, about.st_uid) and _mount_of(path).kind in _WITHOUT_OWNERS:
+        return owner_steps(folder, uid)
     if not path.is_relative_to(folder):
         is_closed = path in folder.parents and not about.st_mode & stat.S_IXOTH
         return [Step("open it as root", shell("chmod", "a+x", path))] if is_closed else []
@@ -55,14 +68,53 @@ def _cure(folder: Path, path: Path, data_dir: Path) -> list[Step]:
         is_closed = about.st_mode & needed != needed
         return [Step("open it as root", shell("chmod", "u+rwX", path))] if is_closed else []
     is_listable = os.access(folder, os.R_OK | os.X_OK)
-    own = sorted(filter(_OWN_NAME.fullmatch, os.listdir(folder))) if is_listable else []
-    if uid and (not about.st_uid or (is_listable and not own)):  # no other member loses access
-        command = shell("chown", uid, folder)
-        if own:
-            command += " && " + _chown_all(about.st_uid, uid, *(folder / name for name in own))
-        return [Step("give it to the node's user, as root on the machine that stores it", command)]
+    # No other member may lose access.
+    if uid and (not about.st_uid or (is_listable and not _own_entries(folder))):
+        return owner_steps(folder, uid)
     mapping = Step("or else map all members to one user on the share's server")
     return [*_change_uid(about.st_uid, folder, data_dir), mapping]
+
+
+def _own_entries(folder: Path) -> list[str]:
+    is_listable = os.access(folder, os.R_OK | os.X_OK)
+    return sorted(filter(_OWN_NAME.fullmatch, os.listdir(folder))) if is_listable else []
+
+
+def lacks_owner(folder: Path) -> bool:
+    """Is its owner root, or only a mount option? Then no member depends on that owner."""
+    return not folder.stat().st_uid or _mount_of(folder).kind in _WITHOUT_OWNERS
+
+
+def owner_steps(folder: Path, uid: int) -> list[Step]:
+    """How to give a folder, and root's backups in it, to a uid on its kind of file system."""
+    mount = _mount_of(folder)
+    remount = f"set the option uid={uid} for {mount.point}, as in /etc/fstab, and mount it again"
+    if "ro" in mount.options and not os.geteuid():  # the service's sandbox has such mounts too
+        return [Step(f"mount {mount.point} without the option ro")]
+    if mount.kind in _WITHOUT_OWNERS:
+        return [Step(remount)]
+    text, stored = "give it to the node's user, as root on the machine that stores it", folder
+    if mount.kind.startswith("nfs"):
+        server, _, export = mount.source.partition(":/")
+        text = f"give it to the node's user, as root on the NFS server {server}"
+        stored = Path("/", export, folder.resolve().relative_to(mount.point))
+    command = shell("chown", uid, stored)
+    if not os.path.exists(folder):
+        command = f"{shell('mkdir', '-p', stored)} && {command}"
+    if entries := _own_entries(folder):
+        command += " && " + _chown_all(0, uid, *(stored / e for e in entries))
+    otherwise = Step(remount, condition="if the owner does not change")
+    return [Step(text, command), *[otherwise] * mount.kind.startswith("fuse")]
+
+
+def _mount_of(folder: Path) -> _Mount:
+    found = _Mount("", Path("/"), "", ())
+    with suppress(OSError):  # only Linux tells
+        for line in MOUNTS.read_text(errors="replace").splitlines():
+            source, point, kind, options = (w.replace(r"\040", " ") for w in line.split(" ")[:4])
+            if folder.resolve().is_relative_to(point) and Path(point).is_relative_to(found.point):
+                found = _Mount(source, Path(point), kind, options.split(","))
+    return found
 
 
 def _change_uid(owner: int, folder: Path, data_dir: Path) -> list[Step]:
