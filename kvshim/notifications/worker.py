@@ -26,6 +26,11 @@ from kvshim.notifications.named_server import UnclearServer
 _Send: TypeAlias = Callable[[], str | None]
 """Returns or raises the failure."""
 
+_FORMS: Final = (
+    ": its scheme must name the service, as in ntfys://HOST/TOPIC, gotifys://HOST/TOKEN or, for a "
+    "webhook, jsons://HOST/PATH, each without the last s for a server without TLS"
+)
+
 _REASONS: Final = (
     (
         r"(?:error=|HTTP Error )30[12378]\b",
@@ -61,7 +66,8 @@ def main() -> None:
             continue
         except ValueError:
             kind = "an http:// or https:// URL" if job["heartbeat"] else "a valid Apprise URL"
-            _report(position, f"it is not {kind}")
+            forms = "" if job["heartbeat"] else _FORMS
+            _report(position, f"it is not {kind}{forms}")
             continue
         if job["message"] is None:
             _report(position, "")
