@@ -19,14 +19,15 @@ from tests.support.waiting import repeating
 BUCKET, SHARE, LOCAL = "s3://backups/kvshim", "/mnt/shared/kvshim", "/var/backups/kvshim"
 CREDENTIALS = {
     "AWS_ENDPOINT_URL": f"http://{OUTSIDE}:9000",
+    "AWS_REGION": "made-up-region",
     "AWS_ACCESS_KEY_ID": "made-up-key-id",
     "AWS_SECRET_ACCESS_KEY": "made-up-secret-key",
 }
-S3_QUESTIONS = ("S3 endpoint", "Access key ID", "Secret access key")
+S3_QUESTIONS = ("S3 endpoint", "Region", "Access key ID", "Secret access key")
 BACKUPS_QUESTION, KEY_QUESTION = "Where should backups go", 'Type "yes"'
 URL_QUESTIONS = ("Where should messages go", "Heartbeat URL")
 BACKUP_KEY = re.compile(r"AGE-SECRET-KEY-1\w+")
-SECRETS = ("AGE-SECRET-KEY-1", SECRET, *list(CREDENTIALS.values())[1:])
+SECRETS = ("AGE-SECRET-KEY-1", SECRET, *list(CREDENTIALS.values())[2:])
 
 CERTIFICATES = "/etc/rancher/k3s/kvshim"
 ETCDCTL = (

@@ -4,21 +4,30 @@ from __future__ import annotations
 
 import getpass
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
+from kvshim.backup.destination.object_settings import CLOUDS, endpoint_of, shown_value
 from kvshim.base.errors import KvshimError
 from kvshim.cli.output import say
 from kvshim.config.backup_url import check_backup_url
+from kvshim.config.normalize import normalize_value
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR, is_service_backup_dir
 from kvshim.host import service_settings
 
 KEY_ID: Final = "AWS_ACCESS_KEY_ID"
+CA_FILE: Final = "AWS_CA_BUNDLE"
+_SECRET: Final = "AWS_SECRET_ACCESS_KEY"
+_ENDPOINT: Final = "AWS_ENDPOINT_URL"
 
 
-def ask(question: str, default: str) -> str:
+def ask(question: str, default: str = "") -> str:
+    return _read(input, question, default)
+
+
+def _read(read: Callable[[str], str], question: str, default: str) -> str:
     try:
-        return input(f"{question} [{default}]: ").strip()
+        return read(f"{question} [{default}]: " if default else f"{question}: ").strip()
     except EOFError:
         raise KvshimError("no answer was given, so nothing was changed") from None
 
@@ -31,6 +40,8 @@ def ask_for_destination(
     while sys.stdin.isatty():
         if not (url := ask(f"{question} Give a share's folder or s3://BUCKET/PATH", shown)):
             break
+        if url in ("none", "this machine"):
+            return str(SERVICE_BACKUP_DIR)
         try:
             check_backup_url(url)
             if "://" not in url and not url.startswith("/"):
@@ -43,18 +54,31 @@ def ask_for_destination(
 
 
 def ask_for_s3_credentials(known: Mapping[str, str]) -> dict[str, str]:
-    """An empty answer keeps what is `known`."""
-    answers = dict(known)
+    """An empty answer keeps what is `known`, and "none" clears it.
+
+    It asks for a CA only if `known` has that name, even without a value.
+    """
+    answers = {name: text for name, text in known.items() if name not in CLOUDS["s3"].endpoints}
+    answers[_ENDPOINT] = endpoint_of(known, CLOUDS["s3"])
+    answers.setdefault("AWS_REGION", answers.pop("AWS_DEFAULT_REGION", ""))
 
     def ask_for(name: str, question: str, unset: str) -> str:
-        if answer := ask(question, known.get(name, unset)):
-            answers[name] = answer
-        return answer
+        old = answers.get(name, "")
+        shown = "unchanged" if old and name in (KEY_ID, _SECRET) else shown_value(old) or unset
+        answer = normalize_value(
+            _read(getpass.getpass if name == _SECRET else input, question, shown)
+        )
+        answers[name] = "" if answer in ("none", unset or None) else answer or old
+        return answers[name]
 
-    ask_for("AWS_ENDPOINT_URL", "S3 endpoint, such as https://minio.example.com:9000", "Amazon")
-    if "AWS_ENDPOINT_URL" not in answers:
-        ask_for("AWS_REGION", "Region", "us-east-1")
+    ask_for(_ENDPOINT, "S3 endpoint, such as https://minio.example.com:9000", "Amazon")
+    ask_for("AWS_REGION", "Region", "us-east-1")
+    if CA_FILE in known:
+        ask_for(CA_FILE, "File with the certificate of the server's CA", "none")
     if ask_for(KEY_ID, "Access key ID", "this machine's role in its cloud"):
-        answers["AWS_SECRET_ACCESS_KEY"] = getpass.getpass("Secret access key: ").strip()
+        ask_for(_SECRET, "Secret access key", "")
+    else:
+        answers[_SECRET] = ""
+    if answers[KEY_ID] != known.get(KEY_ID):
         answers.pop("AWS_SESSION_TOKEN", None)
-    return answers
+    return {name: text for name, text in answers.items() if text}

@@ -7,10 +7,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+MANAGED_DIR: Final = Path("/etc/kvshim")
 MANAGED_FILES: Final = {
-    "backup-key-file": Path("/etc/kvshim/backup.key"),
-    "notify-file": Path("/etc/kvshim/notify.urls"),
-    "heartbeat-url-file": Path("/etc/kvshim/heartbeat.url"),
+    "backup-key-file": MANAGED_DIR / "backup.key",
+    "notify-file": MANAGED_DIR / "notify.urls",
+    "heartbeat-url-file": MANAGED_DIR / "heartbeat.url",
 }
 """By the flag that names each."""
 

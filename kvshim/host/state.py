@@ -69,7 +69,7 @@ class Host:
             has_served = STATE_FLAG in saved or service_state.is_enabled() or found.has_run
             state = HostState.NODE if has_served else HostState.UNSERVED
         else:
-            is_lost = has_used_kvshim or _forbids_new_cluster(saved)
+            is_lost = has_used_kvshim or forbids_new_cluster(saved)
             state = HostState.DATA_LOST if is_lost else HostState.FRESH
         note = read_member(data_dir) if has_data else None
         is_founder = note is not None and note.began is Began.FOUNDED
@@ -85,6 +85,7 @@ class Host:
         return not self.has_data or (self.state is HostState.UNSERVED and self.is_founder)
 
 
-def _forbids_new_cluster(saved: Mapping[str, str]) -> bool:
+def forbids_new_cluster(saved: Mapping[str, str]) -> bool:
+    """Have the service's settings been used with data?"""
     state = ClusterState(saved.get(STATE_FLAG) or ClusterState.NEW.value)
     return state is state.without_founding

@@ -4,13 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.backup.destination.access import SHARED_UID
 from kvshim.backup.layout.encryption import KeyFileError, keyring_of, new_backup_key
 from kvshim.cli.cluster.setup.fetching import adopt
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cluster.membership.setup_messages import SetupReply
 from kvshim.config.managed_files import KEY_FLAG, MANAGED_FILES
-from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 
 ONE, TWO, THREE = (new_backup_key() for _ in range(3))
 PHRASE, OTHER_PHRASE = "a long passphrase", "another long passphrase"
@@ -75,13 +73,3 @@ def test_member_chooses_no_file_setting_or_variable_of_its_own(keys):
     notify: Path = MANAGED_FILES["notify-file"]
     assert plan.flags == ["--backup-to=s3://bucket", f"--notify-file={notify}"]
     assert (list(plan.files), plan.credentials) == ([notify], {"AWS_REGION": "here"})
-
-
-def test_new_folder_on_a_share_gets_a_uid_that_is_free_on_other_machines(tmp_path):
-    def uid_for(folder, new_folder):
-        return SetupPlan({}, {"backup-to": str(folder)}, new_folder=new_folder).shared_uid
-
-    assert uid_for(tmp_path, tmp_path) == SHARED_UID
-    assert uid_for(tmp_path, None) == tmp_path.stat().st_uid
-    assert uid_for(SERVICE_BACKUP_DIR, SERVICE_BACKUP_DIR) != SHARED_UID
-    assert uid_for("s3://bucket", None) is None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -11,47 +10,45 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.admin.calls import BACKUP_SETTINGS, Empty
+from kvshim.backup.destination.access import lacks_owner, owner_steps
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.destination.opening import open_to_read
 from kvshim.backup.layout.catalog import clusters
 from kvshim.backup.layout.encryption import keys_in, new_backup_key
 from kvshim.backup.layout.names import cluster_named
-from kvshim.base.errors import os_errors_as
+from kvshim.base.advice import Step, printed, under
+from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.text import duration_flag
 from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError, node_at
 from kvshim.cli.backup_source import folder_of, read_keys
 from kvshim.cli.cancellation import run_cancellable
+from kvshim.cli.cluster.setup import service_user
+from kvshim.cli.cluster.setup.credentials import BucketCredentials
 from kvshim.cli.cluster.setup.plan import SetupPlan, read_text
-from kvshim.cli.destination_questions import (
-    KEY_ID,
-    ask,
-    ask_for_destination,
-    ask_for_s3_credentials,
-)
+from kvshim.cli.destination_questions import ask, ask_for_destination
 from kvshim.cli.output import say
-from kvshim.cli.prompts import confirm
 from kvshim.cli.service_urls import unusable_url_files
 from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config.flag_tables import BY_NAME
-from kvshim.config.managed_files import (
-    KEY_FLAG,
-    MANAGED_FILES,
-    RETENTION_FLAGS,
-    credentials_for,
-)
-from kvshim.config.service_variables import SERVICE_BACKUP_DIR, service_variables, variables_in
+from kvshim.config.managed_files import KEY_FLAG, MANAGED_FILES, RETENTION_FLAGS
+from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.inspection.scratch import scratch_dir
 from raft.paths import exists, is_dir
 
 LOCAL_RETENTION: Final = {"backup-keep": "24h", "backup-keep-daily": "168h"}
 """For a new cluster whose backups share the disk with its pods."""
 
+_YES: Final = ("y", "yes")
 _URL_QUESTIONS: Final = {
     "notify-file": "Where should messages go? For the ntfy app, give ntfys://ntfy.sh/TOPIC",
     "heartbeat-url-file": "Heartbeat URL, to be called every minute, as from healthchecks.io",
 }
+
+
+class NotMounted(DestinationError):
+    """A backup folder would be on the machine's own disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,23 +70,43 @@ class Choices:
     def choose_destination(self, *, is_new_cluster: bool) -> None:
         """Raises `KvshimError`."""
         plan, settings = self.plan, self.plan.settings
-        if self.no_backups:
-            settings["backup-to"] = ""
-        elif _is_first_run(plan) and not settings.get("backup-to"):
-            settings["backup-to"] = ask_for_destination()
-        if not (url := settings.get("backup-to", "")):
+        credentials = BucketCredentials(self.credentials_file)
+        asks = not self.no_backups and _is_first_run(plan) and not settings.get("backup-to")
+        if self.no_backups or asks:
+            settings["backup-to"] = "" if self.no_backups else ask_for_destination()
+        while url := settings.get("backup-to", ""):
+            try:
+                self._check_destination(url, credentials, is_new_cluster=is_new_cluster)
+                break
+            except DestinationError as error:
+                if not sys.stdin.isatty() or not (asks or credentials.answers):
+                    raise
+                say(f"That did not work: {error.finding}", *printed(error.steps))
+                say('Press Enter to keep an answer, type "none" to clear it, or Ctrl-C to stop.')
+                credentials.note_failure(error)
+                settings["backup-to"] = ask_for_destination(url)
+        if not url:
             return
         if is_new_cluster and folder_of(url) == SERVICE_BACKUP_DIR:
             settings |= {n: text for n, text in LOCAL_RETENTION.items() if n not in settings}
         elif self._is_new_destination and plan.saved.get("backup-to"):
             self._set_usual_retention()
+
+    def _check_destination(
+        self, url: str, credentials: BucketCredentials, *, is_new_cluster: bool
+    ) -> None:
+        """So that a wrong one never reaches the service."""
+        plan = self.plan
+        plan.credentials, plan.new_folder = {}, None
         if (folder := folder_of(url)) is None:
-            self._choose_credentials(url)
+            credentials.choose(plan, url)
+            if self._is_new_destination or plan.credentials:
+                holds_backups(url)
         elif is_new_cluster or self._is_new_destination:
             require_share(folder)
-            plan.new_folder = folder if _is_unprepared(folder) else None
-        if self._is_new_destination or plan.credentials:
-            holds_backups(url)  # so that wrong credentials never reach the service
+            plan.new_folder = folder if service_user.is_unused(folder) else None
+            if not self.dry_run:
+                prepare_folder(folder, plan.uid)
 
     def _set_usual_retention(self) -> None:
         """A retention outlasts its flags, so only the node knows the one in force."""
@@ -103,26 +120,6 @@ class Choices:
                 periods = BY_NAME[name].default, duration_flag((period_ms or 0) / 1000)
                 self.plan.keep_at_least(name, *periods)
 
-    def _choose_credentials(self, url: str) -> None:
-        """The shell's variables may have another use, so they count only for a new destination."""
-        saved, of_shell = (credentials_for(url, each) for each in (service_variables(), os.environ))
-        new: dict[str, str] = {}
-        if file := self.credentials_file:
-            text = re.sub(r"(?m)^[ \t]*export[ \t]+", "", read_text(file))
-            if not (new := credentials_for(url, variables_in(text))):
-                raise CommandUsageError(
-                    f"{file} has no variable for {url}: write one NAME=VALUE on each line"
-                )
-        elif self._is_new_destination:
-            new = of_shell
-            if url.startswith("s3://") and sys.stdin.isatty() and KEY_ID not in of_shell:
-                new = credentials_for(url, ask_for_s3_credentials(saved | of_shell))
-        if new:
-            self.plan.put_credentials(new)
-        for name in of_shell:
-            del os.environ[name]
-        os.environ.update(new or saved)
-
     def choose_key(self) -> None:
         """Raises `KvshimError`."""
         plan, url = self.plan, self.plan.settings.get("backup-to", "")
@@ -131,6 +128,10 @@ class Choices:
             given, managed = set(read_keys([Path(file)]).secrets), MANAGED_FILES[KEY_FLAG]
             is_known = exists(managed) and given <= set(keys_in([managed]).secrets)
             plan.add_keys(read_text(managed if is_known else Path(file)))
+        if self.no_encryption and (in_use := plan.settings.get(KEY_FLAG)):
+            turn_off = Step("turn encryption off", "kvshim setup --backup-key-file=")
+            say(f"Warning: --no-encryption does not remove a key, so backups still use {in_use}.")
+            say(*printed(under("if you want unencrypted backups", [turn_off])))
         if self.new_key:
             if not url:
                 raise CommandUsageError("--new-key needs backups: pass --backup-to")
@@ -148,6 +149,10 @@ class Choices:
                 " --backup-key-file FILE, with a key from age-keygen of which you keep a copy"
                 + ("" if self.new_key else ", or --no-encryption")
             )
+        if not self.new_key and exists(managed := MANAGED_FILES[KEY_FLAG]):
+            say(f"Backups will be encrypted with the key in {managed}, from an earlier run.")
+            plan.add_keys(read_text(managed))
+            return
         key = new_backup_key()
         if not self.dry_run:
             _show_key(key)
@@ -186,23 +191,34 @@ def _show_key(key: str) -> None:
             "",
             file=terminal,
         )
-    confirm("confirm that you have saved it", "nothing was changed, and that key will not be used")
+    while (answer := ask('Type "yes" to confirm that you have saved it').lower()) not in _YES:
+        if answer in ("n", "no"):
+            raise KvshimError("nothing was changed, and that key will not be used")
 
 
 def _ask_for_url(flag: str, question: str) -> str:
-    while url := ask(question, "none"):
+    while (url := ask(question, "none")) not in ("", "none"):
         with scratch_dir() as scratch:
             (file := scratch / "answer").write_text(url)
             if not (failures := unusable_url_files({flag: str(file)})):
-                break
+                return url
         say(f"That URL cannot be used: {failures[0].partition(f'{file}: ')[2] or failures[0]}.")
-    return url
+    return ""
 
 
-def _is_unprepared(folder: Path) -> bool:
-    """Is it missing, or root's and empty? Raises `DestinationError`."""
-    with os_errors_as(DestinationError, f"cannot use {folder}"):
-        return not is_dir(folder) or not (folder.stat().st_uid or any(folder.iterdir()))
+def prepare_folder(folder: Path, uid: int) -> None:
+    """Make a folder that `require_share` accepts. Raises `DestinationError` if that fails.
+
+    One that has backups does not hold up a join or a restore. If they are another uid's, the node
+    names the cure.
+    """
+    if folder == SERVICE_BACKUP_DIR or service_user.make_folder(folder, uid):
+        return
+    finding = f"the service's user, with uid {uid}, cannot write to {folder}"
+    if not holds_backups(str(folder)):
+        raise DestinationError(finding).with_advice([*owner_steps(folder, uid), Step("try again")])
+    if lacks_owner(folder):
+        say(f"Warning: {finding}.", *printed(owner_steps(folder, uid)))
 
 
 def require_share(folder: Path) -> None:
@@ -219,9 +235,11 @@ def require_share(folder: Path) -> None:
         return
     with os_errors_as(DestinationError, f"cannot use {folder}"):
         mount_point = next(filter(os.path.ismount, (folder.resolve(), *folder.resolve().parents)))
-        if not SERVICE_BACKUP_DIR.is_relative_to(mount_point) and is_dir(folder.parent):
+        # A desktop mounts disks below /run/media, and removes their mount points again.
+        is_gone = mount_point == Path("/run") and not is_dir(folder.parent)
+        if not SERVICE_BACKUP_DIR.is_relative_to(mount_point) and not is_gone:
             return
-    raise DestinationError(
+    raise NotMounted(
         f"{folder} is not on a mounted share or disk: mount that, or to keep the backups on this"
         f" machine, pass --backup-to {SERVICE_BACKUP_DIR}"
     )

@@ -6,28 +6,27 @@ import time
 from collections.abc import Sequence
 
 from kvshim.backup.destination.destinations import DestinationError
+from kvshim.base.advice import Step
 from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cancellation import run_cancellable
-from kvshim.cli.cluster.setup import ordering, refusals
+from kvshim.cli.cluster.setup import ordering, refusals, service_user
 from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
+from kvshim.cli.cluster.setup.choices import NotMounted, prepare_folder, require_share
 from kvshim.cli.cluster.setup.completion import complete, say_fetched
 from kvshim.cli.cluster.setup.fetching import adopt, fetch
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.output import outliving_reader
-from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.joining.joiner import is_first_node, is_running_at, url_of
 from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.setup_messages import SetupRequest
 from kvshim.config import Config
 from kvshim.config.managed_files import RETENTION_FLAGS
 from kvshim.config.own_host import is_own_host
-from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.config.url import parse_url
 from kvshim.host import service_settings
 from kvshim.host.state import Host
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
-from raft.paths import is_dir
 
 
 def check_before_joining(config: Config, token: JoinToken, address: str, *, replaces: bool) -> None:
@@ -42,12 +41,18 @@ def check_before_joining(config: Config, token: JoinToken, address: str, *, repl
         raise refusals.bypassed(host)
     if config.backup is None or (folder := folder_of(config.backup.url)) is None:
         return
-    require_response(config.backup.url)
-    if folder != SERVICE_BACKUP_DIR and not is_dir(folder):
+    try:
+        require_share(folder)
+    except NotMounted:
+        elsewhere = "on a member, pass another --backup-to to `kvshim setup`"
+        steps = [
+            Step("mount its share, and run this command again"),
+            Step(elsewhere, condition="if this machine cannot mount it"),
+        ]
         raise DestinationError(
-            f"the cluster's backups go to {folder}, which this machine lacks: mount its share, and"
-            " run this command again"
-        )
+            f"the cluster's backups go to {folder}, which is not on a mounted share or disk here"
+        ).with_advice(steps) from None
+    prepare_folder(folder, service_user.planned_uid(folder, service_settings.saved_settings()))
 
 
 def has_been_member(config: Config, token: JoinToken, *, replaces: bool) -> bool:

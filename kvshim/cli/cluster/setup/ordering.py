@@ -15,6 +15,7 @@ from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cluster.setup.choices import require_share
 from kvshim.cli.cluster.setup.fetching import adopt, fetch, fetch_from_all, peer_addresses
 from kvshim.cli.cluster.setup.plan import SetupPlan
+from kvshim.cli.cluster.setup.service_user import is_unused
 from kvshim.cluster.membership.setup_messages import SetupReply, SetupRequest
 from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES
 from kvshim.config.settings_version import VERSION_FILE, SettingsOrder, SettingsVersion
@@ -134,6 +135,7 @@ def _require_new_share(plan: SetupPlan, address: str) -> None:
             f"the member at {address} keeps backups in {folder}, which is not on a share that the"
             " service can use here, so nothing was changed"
         ).with_advice(steps) from None
+    plan.new_folder = folder if is_unused(folder) else None
 
 
 def _conflict(data_dir: Path, address: str, order: SettingsOrder) -> KvshimError:

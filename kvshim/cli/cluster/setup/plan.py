@@ -3,26 +3,26 @@
 from __future__ import annotations
 
 import os
-import pwd
 import shutil
-import subprocess
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from kvshim.backup.destination.access import SHARED_UID
 from kvshim.backup.layout.encryption import KeyFileError, keyring_of
+from kvshim.base.advice import Step, printed
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.text import shell
 from kvshim.cli import service, systemd
 from kvshim.cli.backup_source import folder_of
+from kvshim.cli.cluster.setup import service_user
+from kvshim.cli.output import say
 from kvshim.config import Config
 from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES, credentials_for
 from kvshim.config.service_variables import (
     SERVICE_BACKUP_DIR,
     VARIABLES,
+    is_service_backup_dir,
     service_variables,
     variables_text,
 )
@@ -127,9 +127,8 @@ class SetupPlan:
 
         Raises `KvshimError`.
         """
-        needs_start, config = self._needs_start, self.config
-        service.make_user()
-        _take_uid(self.shared_uid)
+        needs_start, config, uid = self._needs_start, self.config, self.uid
+        service_user.take_uid(uid)
         os.umask(service.PUBLIC_UMASK)  # the service must be able to enter their directory
         # An own version comes first and a fetched one last, so that after an interruption this
         # member never seems to lack its own change, or to have another's.
@@ -140,26 +139,33 @@ class SetupPlan:
                 _give_to_service(path)
         _give_to_service(VERSION_FILE)
         if self.new_folder:
-            with suppress(OSError):  # a share may refuse root; the first backup names the cure
-                self.new_folder.mkdir(mode=0o700, exist_ok=True)
-                shutil.chown(self.new_folder, service.USER, service.USER)
+            service_user.make_folder(self.new_folder, uid)  # or the first backup names the cure
         if needs_start:
             service.install(self.flags, config.data_dir, self.credentials)
         if self.fetched_version is not None and self.fetched_version != SettingsVersion.read():
             _write_secret(VERSION_FILE, self.fetched_version.text)
             _give_to_service(VERSION_FILE)
+        self._say_what_stays()
+
+    def _say_what_stays(self) -> None:
+        was_local = is_service_backup_dir(self.saved.get("backup-to", ""))
+        url = self.changed.get("backup-to")
+        if was_local and url and not is_service_backup_dir(url):
+            kind = "earlier" if self.saved.get(KEY_FLAG) else "unencrypted"
+            delete = Step(
+                "delete them",
+                shell("rm", "-r", SERVICE_BACKUP_DIR),
+                condition="when you no longer need them",
+                loses="the restore points before this change",
+            )
+            say(f"Note: the {kind} backups in {SERVICE_BACKUP_DIR} stay, and no longer expire.")
+            say(*printed([delete]))
 
     @property
-    def shared_uid(self) -> int | None:
-        """The uid that all members on the share need. A system user's is often taken elsewhere."""
-        folder = folder_of(url) if (url := self.settings.get("backup-to")) else None
-        if folder is None:
-            return None
-        if self.new_folder and folder != SERVICE_BACKUP_DIR:
-            return SHARED_UID
-        with suppress(OSError):
-            return folder.stat().st_uid
-        return None
+    def uid(self) -> int:
+        """The one that the service's user will have."""
+        url = self.settings.get("backup-to")
+        return service_user.planned_uid(folder_of(url) if url else None, self.saved)
 
     @property
     def _needs_start(self) -> bool:
@@ -177,19 +183,6 @@ def _give_to_service(path: Path) -> None:
         with os_errors_as(KvshimError, f"cannot give {path} to the service"):
             path.chmod(0o600)
             shutil.chown(path, service.USER, service.USER)
-
-
-def _take_uid(uid: int | None) -> None:
-    """A service that has never run takes it, if it is free."""
-    if (
-        uid
-        and not service_state.is_enabled()
-        and all(user.pw_uid != uid for user in pwd.getpwall())
-    ):
-        with suppress(OSError):
-            subprocess.run(
-                ["usermod", f"--uid={uid}", service.USER], capture_output=True, check=False
-            )
 
 
 def read_text(path: Path) -> str:

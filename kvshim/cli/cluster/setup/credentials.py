@@ -1,0 +1,102 @@
+"""Chooses a bucket's credentials and settings: from a file, the shell or the terminal."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from kvshim.backup.destination.destinations import DestinationError
+from kvshim.backup.destination.object_settings import CLOUDS, Cloud, endpoint_of
+from kvshim.base.advice import Step
+from kvshim.base.text import shell
+from kvshim.cli import service
+from kvshim.cli.cluster.setup import service_user
+from kvshim.cli.cluster.setup.credentials_file import credentials_in
+from kvshim.cli.cluster.setup.plan import SetupPlan, read_text
+from kvshim.cli.destination_questions import CA_FILE, KEY_ID, ask_for_s3_credentials
+from kvshim.cli.output import say
+from kvshim.config.backup_url import CLOUD_FILES
+from kvshim.config.managed_files import MANAGED_DIR, credentials_for
+from kvshim.config.service_variables import service_variables
+from raft.paths import is_file
+
+_CONNECTION: Final = re.compile(r"(?i)(https?|all|no)_proxy|SSL_CERT_(FILE|DIR)")
+
+
+@dataclass(slots=True, repr=False)
+class BucketCredentials:
+    """Remembers the answers, for another try."""
+
+    file: Path | None
+    of_shell: Mapping[str, str] = field(default_factory=lambda: dict(os.environ))
+    answers: dict[str, str] = field(default_factory=dict)
+
+    def choose(self, plan: SetupPlan, url: str) -> None:
+        """Put them into the plan, and into this process for a check. Raises `KvshimError`.
+
+        The shell's variables may have another use, so they count only for a new destination.
+        """
+        variables, is_new = service_variables(), "backup-to" in plan.changed
+        saved, of_shell = credentials_for(url, variables), credentials_for(url, self.of_shell)
+        new = of_shell if is_new else {}
+        if self.file:
+            new = _from_file(self.file, url, {} if is_new else saved)
+        elif is_new and url.startswith("s3://") and sys.stdin.isatty() and KEY_ID not in of_shell:
+            self.answers = ask_for_s3_credentials(self.answers or saved | of_shell)
+            new, saved = credentials_for(url, self.answers), {}
+        if new or not saved:
+            _require_readable_files(new, plan.uid)
+            plan.put_credentials(new)
+        for name in credentials_for(url, os.environ):
+            del os.environ[name]
+        os.environ.update({n: text for n, text in variables.items() if _CONNECTION.fullmatch(n)})
+        os.environ.update(new or saved)
+
+    def note_failure(self, error: DestinationError) -> None:
+        """The question about a CA comes only once a server needs it."""
+        if self.answers and CA_FILE in str(error):
+            self.answers.setdefault(CA_FILE, "")
+
+
+def _from_file(file: Path, url: str, saved: Mapping[str, str]) -> dict[str, str]:
+    cloud = CLOUDS[url.partition(":")[0]]
+    given, ignored = credentials_in(read_text(file), file, url)
+    new = credentials_for(url, _settings_to_keep(saved, given, cloud) | given)
+    if ignored:
+        say(f"Note: these names in {file} are ignored: {', '.join(ignored)}.")
+        if not endpoint_of(new, cloud):
+            say(f"Note: without {cloud.endpoint}, the server is {cloud.domain}.")
+    return new
+
+
+def _settings_to_keep(
+    saved: Mapping[str, str], given: Mapping[str, str], cloud: Cloud
+) -> dict[str, str]:
+    """All but the credentials, unless the server changes. Regions and endpoints have synonyms."""
+    old, new = (endpoint_of(each, cloud).rstrip("/") for each in (saved, given))
+    if new and new != old:
+        return {}
+    synonyms = [word for word in ("REGION", "ENDPOINT") if any(word in name for name in given)]
+    replaced = re.compile("|".join(["SECRET", "TOKEN", *cloud.identity, *synonyms]))
+    return {name: text for name, text in saved.items() if not replaced.search(name)}
+
+
+def _require_readable_files(variables: Mapping[str, str], uid: int) -> None:
+    """This command runs as root and without the service's sandbox, so its own check would pass."""
+    for name in sorted(variables.keys() & {CA_FILE, *CLOUD_FILES}):
+        path = Path(variables[name])
+        if is_file(path) and not service_user.can_read(path, uid):
+            copy = MANAGED_DIR / path.name
+            command = shell("install", "-D", "-m", "600", "-o", uid, path.absolute(), copy)
+            if copy == path:
+                command = shell("chown", uid, path)
+            steps = [
+                Step(f"give it to the user {service.USER}", command),
+                Step(f"set {name}={copy}, and try again"),
+            ]
+            raise DestinationError(f"the service cannot read {name} ({path})").with_advice(steps)

@@ -1,0 +1,67 @@
+"""Reads `--credentials-file`: variables as systemd or a shell takes them, or one profile. Pure.
+
+No message quotes a line or a value, since any of them may be a secret.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from contextlib import suppress
+from itertools import takewhile
+from pathlib import Path
+from typing import Final
+
+from kvshim.backup.destination.object_settings import CLOUDS, has_identity
+from kvshim.cli.admin_options import CommandUsageError
+from kvshim.config.normalize import normalize_variable
+from kvshim.config.service_variables import variables_in, with_variables
+
+_KEYWORD: Final = re.compile(r"(?i)^\s*(?:(?:export|declare -x|set)\s+|\$env:)(.*?);?\s*$")
+_SECTION: Final = re.compile(r"(?m)^[ \t]*\[.+\]")
+_KNOWN: Final = re.compile(
+    r"\w*_(KEY|ID|TOKEN|SECRET|CREDENTIALS|ACCOUNT|NAME|ARN|FILE|PATH|BUNDLE|CERTIFICATES?|REGION"
+    r"|ENDPOINT|URL|URL_S3|URI|HOST|EXCLUDES|HTTP|ONLY|TIMEOUT|REQUEST|PAYER|PAYLOAD|SIGNATURE"
+    r"|ALGORITHM|ENCRYPTION|BASE64|ENABLED|EXPRESS|FALLBACK|EMULATOR|CLI|TAGGING|DELETE|PUT)"
+)
+"""How the names of obstore's settings end. It has no list of them, and skips others silently."""
+
+
+def credentials_in(text: str, file: Path, url: str) -> tuple[dict[str, str], list[str]]:
+    """The variables for this bucket, and the names without effect. Raises `CommandUsageError`."""
+    cloud, profiles = CLOUDS[url.partition(":")[0]], len(_SECTION.findall(text))
+    variables, ignored = {}, []
+    lines = re.sub(r"(?m)^(?![ \t]*#)(.*)\\\r?\n", r"\1", text).splitlines()
+    for written, value in variables_in("\n".join(map(_one_a_line, lines))).items():
+        name = written.upper()
+        if profiles and _KNOWN.fullmatch(full := cloud.prefix + name.removeprefix(cloud.prefix)):
+            name = full
+        if name.startswith(cloud.prefix) and name.isascii():
+            variables[name] = value if value.startswith("{") else normalize_variable(value)
+        # A line of Base64 looks like a name without a value.
+        if not (name in variables and _KNOWN.fullmatch(name)) and value.strip("="):
+            ignored.append(written)
+    if profiles > 1:
+        problem = "has several profiles"
+    elif any(re.search(rf"{cloud.prefix}\w+\s*=", value) for value in variables.values()):
+        problem = "has several variables on one line"
+    elif not any(variables.values()) or (profiles and not has_identity(variables, cloud)):
+        problem = f"has no credentials for {url}"
+    else:
+        return variables, ignored
+    wanted = f"{cloud.credentials.replace(' and ', '=... and ')}=..."
+    raise CommandUsageError(
+        f"{file} {problem}: pass a file with the lines {wanted}, and {cloud.endpoint}=https://..."
+        f" for a server other than {cloud.domain}"
+    )
+
+
+def _one_a_line(line: str) -> str:
+    """systemd knows no `export`, and takes a second assignment for a part of the first value."""
+    line = _KEYWORD.sub(r"\1", line)
+    with suppress(ValueError):  # a quoted value may continue on the next line
+        words = takewhile(lambda word: not word.startswith("#"), shlex.split(line))
+        pairs = [w.removesuffix(";").partition("=") for w in words if w not in ("export", "&&")]
+        if len(pairs) > 1 and all(name.isidentifier() and sign for name, sign, _ in pairs):
+            return with_variables("", {name: value for name, _, value in pairs})
+    return line
