@@ -53,7 +53,7 @@ AZURE_KEY = (
 HERE = Path(__file__).resolve().parent
 AZURITE = BUILD_DIR / "azurite"
 CONDA = BUILD_DIR / "object-stores"
-CONDA_PACKAGES = ("seaweedfs=4.18", "rclone=1.73.3")
+CONDA_PACKAGES = ("seaweedfs=4.18", "rclone=1.73.3", "garage=2.2.0")
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +200,7 @@ def _make_signed_s3_bucket(port: int) -> None:
 def _rclone(port: int, directory: Path) -> list[str]:
     (directory / "buckets").mkdir()
     return [
-        *(_conda_program("rclone"), "serve", "s3", str(directory / "buckets")),
+        *(conda_program("rclone"), "serve", "s3", str(directory / "buckets")),
         *(f"--auth-key={key},{S3_SECRET}" for key in (S3_ID, _S3_ADMIN_ID)),
         *(
             f"--addr=127.0.0.1:{port}",
@@ -221,7 +221,7 @@ def _seaweedfs(port: int, directory: Path) -> list[str]:
     listeners += [f"{part}.{kind}" for part in _SEAWEED_PARTS for kind in ("port", "port.grpc")]
     ports = zip(listeners, free_ports(len(listeners)), strict=True)
     return [
-        *(_conda_program("weed"), "-logtostderr", "server", f"-dir={directory}", "-ip=127.0.0.1"),
+        *(conda_program("weed"), "-logtostderr", "server", f"-dir={directory}", "-ip=127.0.0.1"),
         *("-s3", "-s3.config=s3.json", f"-s3.port={port}", "-s3.port.iceberg=0"),
         *(f"-{listener}={number}" for listener, number in ports),
         *("-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock", "-master.telemetry=false"),
@@ -229,7 +229,7 @@ def _seaweedfs(port: int, directory: Path) -> list[str]:
     ]
 
 
-def _conda_program(name: str) -> str:
+def conda_program(name: str) -> str:
     if shutil.which("micromamba") is None:
         pytest.skip("needs micromamba")
     command = ["micromamba", "create", "--yes", "--prefix", str(CONDA / "env")]

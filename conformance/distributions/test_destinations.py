@@ -1,0 +1,180 @@
+"""`kvshim setup` with real S3 servers, and with shares on which root has no say."""
+
+import re
+import shlex
+
+import pytest
+
+from conformance.backup.stores import conda_program
+from conformance.distributions.machines import Machine
+from tests.support.hung_share import needs_share
+from tests.support.messages import says, wording
+from tests.support.terminal import steps_in
+
+pytestmark = [pytest.mark.timeout(900), pytest.mark.nightly(part="conformance")]
+
+SETUP, BUCKET, FOLDER = "kvshim setup --for k3s", "s3://backups/k3s", "/var/nas/backups/k3s"
+TO_SHARE = f"{SETUP} --backup-to {FOLDER} --no-encryption"
+KEY_ID, SECRET = "GK" + "1d" * 12, "5e" * 32
+NEW_ID, NEW_SECRET = "GK" + "2d" * 12, "6e" * 32
+GARAGE = f"""
+metadata_dir = "/var/garage/meta"
+data_dir = "/var/garage/data"
+db_engine = "sqlite"
+replication_factor = 1
+rpc_bind_addr = "127.0.0.1:3901"
+rpc_public_addr = "127.0.0.1:3901"
+rpc_secret = "{"00" * 32}"
+[s3_api]
+s3_region = "garage"
+api_bind_addr = "0.0.0.0:9000"
+"""
+
+
+def run(machine: Machine, command: str, *answers: str, code: int = 0) -> str:
+    """On a terminal that does not echo, so that the output has only what kvshim shows."""
+    typed = "".join(f"{answer}\n" for answer in answers)
+    terminal = f"script -E never -qec {shlex.quote(command)} /dev/null"
+    # `getpass` discards what was typed ahead.
+    keyboard = 'while read -r line; do sleep 2; echo "$line"; done'
+    output = machine.run(f"{keyboard} | {terminal}" if answers else command, typed, code)
+    print(f"{machine.name}# {command}\n{output}")
+    assert not re.search("|".join((KEY_ID, SECRET, NEW_ID, NEW_SECRET)), output)
+    return output.replace("\r", "")
+
+
+def printed(command: str, output: str) -> str:
+    return re.search(rf"(?m)^ *(kvshim {command} .*)", output)[1]
+
+
+def serve(machine: Machine, command: str) -> None:
+    machine.run(f"setsid {command} < /dev/null &>> /run/lab/shared/bucket.log &")
+    machine.run("until (: < /dev/tcp/127.0.0.1/9000) 2> /dev/null; do sleep 0.1; done")
+
+
+def mount(machine: Machine, options: str) -> None:
+    machine.run(
+        "mkdir -p /var/nas /run/lab/shared/export; ! mountpoint -q /var/nas || umount -l /var/nas"
+    )
+    machine.run(
+        f"bindfs {options} -o attr_timeout=0,nonempty /run/lab/shared/export /var/nas &> /dev/null"
+    )
+
+
+def test_garage_is_reached_despite_wrong_answers_and_gets_a_new_key(boot):
+    garage = conda_program("garage")
+    one, two = boot(2)
+    one.write("/etc/garage.toml", GARAGE)
+    serve(one, f"{garage} server")
+    one.run(f"""
+        garage() {{ {garage} "$@"; }}
+        garage layout assign -z one -c 1G $(garage node id -q | cut -c1-16)
+        garage layout apply --version 1; garage bucket create backups
+        garage key import --yes {KEY_ID} {SECRET}; garage key import --yes {NEW_ID} {NEW_SECRET}
+        for key in {KEY_ID} {NEW_ID}; do garage bucket allow --read --write backups --key $key; done
+    """)
+    endpoint = f"http://{one.address}:9000"
+    first, second = (BUCKET, f"{endpoint}/backups", "", KEY_ID, SECRET), ("", "", "garage", "", "")
+    said = run(one, SETUP, *first, *second, "y", "", "")
+    assert says(said, f"{BUCKET} at {endpoint} " + wording("object_store.other_region"))
+    run(two, printed("join", one.run("kvshim add-node")))
+
+    profile = f"[default]\naws_access_key_id = {NEW_ID}\naws_secret_access_key = {NEW_SECRET}\n"
+    one.write("/root/credentials", profile)
+    run(two, printed("setup", run(one, "kvshim setup --credentials-file credentials")))
+    one.run(f"{garage} key delete --yes {KEY_ID}")
+    for machine in (one, two):
+        machine.run("kvshim backup now")
+
+
+def test_private_ca_in_the_home_of_root_is_moved_as_advised(boot):
+    rclone = conda_program("rclone")
+    [machine] = boot(1)
+    machine.run(
+        "mkdir -p /var/buckets/backups; openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=store"
+        " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+        " -out ca.crt -keyout key"
+    )
+    options = f"--auth-key={KEY_ID},{SECRET} --addr=127.0.0.1:9000 --cert=ca.crt --key=key"
+    serve(machine, f"{rclone} serve s3 /var/buckets {options}")
+    first = BUCKET, "https://127.0.0.1:9000", "", KEY_ID, SECRET
+    said = run(
+        machine, f"{SETUP} --no-encryption", *first, "", "", "", "/root/ca.crt", "", "", code=1
+    )
+    assert says(said, wording("object_store.unknown_ca"))
+    assert says(said, wording("setup.file_unreadable", path="/root/ca.crt"))
+
+    copy, set_variable = steps_in(said)
+    machine.run(copy.command)
+    variables = re.search(r"AWS_CA_BUNDLE=[^,]+", set_variable.line)[0]
+    variables += f" AWS_ENDPOINT_URL={first[1]} AWS_ACCESS_KEY_ID={KEY_ID}"
+    machine.write("/root/s3.env", f"export {variables} AWS_SECRET_ACCESS_KEY={SECRET}\n")
+    run(machine, f"{SETUP} --no-encryption --backup-to {BUCKET} --credentials-file s3.env")
+
+
+@needs_share
+def test_share_that_refuses_chown_needs_no_step_also_at_a_join(boot):
+    one, two = boot(2)
+    mount(one, "--chown-deny")
+    one.run(f"mkdir -p {FOLDER}; chmod 777 /var/nas/backups")  # as its user may have prepared it
+    run(one, TO_SHARE)
+    line = printed("join", one.run("kvshim add-node"))
+    two.run(f"useradd --system kvshim; mkdir -p {FOLDER}")
+    assert says(run(two, line, code=1), wording("setup.share_missing_at_join"))
+    mount(two, "--chown-deny")
+    run(two, line)
+
+
+@needs_share
+@pytest.mark.parametrize("options", ["--chown-deny", "--chown-ignore --force-user=0"])
+def test_share_that_only_root_can_write_is_opened_as_advised(boot, options):
+    [machine] = boot(1)
+    mount(machine, options)
+    refusal = run(machine, TO_SHARE, code=1)
+    assert says(refusal, wording("setup.cannot_write", uid=2379))
+    machine.run("test ! -e /etc/default/kvshim")
+    on_server, remount, _ = steps_in(refusal)
+    machine.run(on_server.command.replace("/var/nas", "/run/lab/shared/export"))
+    if "--force-user" in options:
+        mount(machine, f"--chown-ignore --force-user={re.search('uid=([0-9]+)', remount.line)[1]}")
+    run(machine, TO_SHARE)
+
+
+@needs_share
+def test_join_on_a_share_that_shows_root_as_the_owner_names_the_mount_option(boot):
+    one, two = boot(2)
+    mount(one, "--chown-ignore --force-user=2379")
+    run(one, TO_SHARE)
+    mount(two, "--chown-ignore --force-user=0 --perms=go+rX")
+    said = run(two, printed("join", one.run("kvshim add-node")), code=5)
+    assert says(said, wording("backup_access.mount_option", uid=2379))
+    mount(two, "--chown-ignore --force-user=2379")
+    run(two, "kvshim setup")
+
+
+@needs_share
+def test_local_backups_move_to_a_share_without_new_uids(boot):
+    one, two = machines = boot(2)
+    two.run("useradd --system other")
+    for machine in machines:
+        machine.run("useradd --system kvshim")  # as the package does
+        mount(machine, "")
+    run(one, SETUP)
+    run(two, printed("join", one.run("kvshim add-node")))
+    one.write("/root/backup.key", "a passphrase of my own\n")
+
+    said = run(
+        one, f"kvshim setup --backup-to {FOLDER} --backup-key-file backup.key || test $? = 5"
+    )
+    outputs = said, run(two, printed("setup", said))
+
+    for machine, output in zip(machines, outputs, strict=True):
+        assert says(output, wording("setup.local_backups_stay", kind="unencrypted"))
+        machine.run(steps_in(output)[0].command)
+        machine.run("test ! -e /var/backups/kvshim; kvshim backup now; kvshim status --check")
+
+    said = run(one, "kvshim setup --no-encryption")
+    assert says(said, wording("setup.key_stays"))
+    said = run(one, f"{steps_in(said)[0].command} || test $? = 5")  # status warns of the change
+    run(two, f"{printed('setup', said)} || test $? = 5")
+    assert "encrypted" not in re.search("Sent .*", run(one, "kvshim setup || test $? = 5"))[0]
