@@ -101,7 +101,7 @@ def test_section_of_rclone_is_used_and_its_other_names_are_listed(operator, s3, 
     assert says(capsys.readouterr().out, wording("setup.ignored_names", names="type, provider"))
 
 
-@pytest.mark.parametrize("name", ["RESTIC_REPOSITORY", "AWS_ENDPOINTS"])
+@pytest.mark.parametrize("name", ["RESTIC_REPOSITORY", "AWS_ENDPOINTS", "AWS_S3_ENDPOINT"])
 def test_endpoint_under_another_name_is_listed_as_ignored(operator, s3, name, capsys, monkeypatch):
     monkeypatch.setattr(choices, "holds_backups", lambda _: False)
     operator.chooses(URL, f"{LINES}{name}={s3.endpoint}\nbGluZSBvZiBhIGtleQ==\n")
@@ -138,6 +138,12 @@ def test_new_credentials_keep_the_other_settings(operator, s3, tmp_path):
     operator.has_node(URL, s3.variables | OLD | others)
     assert operator.variables_after(operator.chooses("", LINES)) == s3.variables | others
     assert os.environ["NO_PROXY"] == "*", "the check must connect as the service does"
+
+
+def test_ignored_name_replaces_no_saved_setting(operator, s3):
+    operator.has_node(URL, s3.variables | OLD)
+    plan = operator.chooses("", f"{LINES}AWS_ENDPOINTS={s3.endpoint}\nAWS_S3_REGION=garage\n")
+    assert operator.variables_after(plan).items() >= s3.variables.items()
 
 
 def test_new_region_replaces_the_one_saved_under_its_other_name(operator, s3):

@@ -81,9 +81,9 @@ def _settings_to_keep(
     old, new = (endpoint_of(each, cloud).rstrip("/") for each in (saved, given))
     if new and new != old:
         return {}
-    synonyms = [word for word in ("REGION", "ENDPOINT") if any(word in name for name in given)]
-    replaced = re.compile("|".join(["SECRET", "TOKEN", *cloud.identity, *synonyms]))
-    return {name: text for name, text in saved.items() if not replaced.search(name)}
+    synonyms = (cloud.endpoints, ("AWS_REGION", "AWS_DEFAULT_REGION"))
+    replaced = {*cloud.identity, *(n for names in synonyms if given.keys() & names for n in names)}
+    return {n: saved[n] for n in saved if n not in replaced and not re.search("SECRET|TOKEN", n)}
 
 
 def _require_readable_files(variables: Mapping[str, str], uid: int) -> None:

@@ -20,11 +20,16 @@ from kvshim.config.service_variables import variables_in, with_variables
 _KEYWORD: Final = re.compile(r"(?i)^\s*(?:(?:export|declare -x|set)\s+|\$env:)(.*?);?\s*$")
 _SECTION: Final = re.compile(r"(?m)^[ \t]*\[.+\]")
 _KNOWN: Final = re.compile(
-    r"\w*_(KEY|ID|TOKEN|SECRET|CREDENTIALS|ACCOUNT|NAME|ARN|FILE|PATH|BUNDLE|CERTIFICATES?|REGION"
-    r"|ENDPOINT|URL|URL_S3|URI|HOST|EXCLUDES|HTTP|ONLY|TIMEOUT|REQUEST|PAYER|PAYLOAD|SIGNATURE"
-    r"|ALGORITHM|ENCRYPTION|BASE64|ENABLED|EXPRESS|FALLBACK|EMULATOR|CLI|TAGGING|DELETE|PUT)"
+    r"AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|(SESSION_)?TOKEN|(DEFAULT_)?REGION|CA_BUNDLE|S3_EXPRESS"
+    r"|ENDPOINT(_URL(_S3|_STS)?)?|WEB_IDENTITY_TOKEN_FILE|(ROLE|CONTAINER|SSE|DISABLE)_\w+"
+    r"|SERVER_SIDE_ENCRYPTION|VIRTUAL_HOSTED_STYLE_REQUEST|UNSIGNED_PAYLOAD|CHECKSUM_ALGORITHM"
+    r"|REQUEST_PAYER|CONDITIONAL_PUT|IMDSV1_FALLBACK|METADATA_ENDPOINT)"
+    r"|GOOGLE_(APPLICATION_CREDENTIALS|SERVICE_ACCOUNT(_PATH|_KEY)?|BEARER_TOKEN|BASE_URL)"
+    r"|AZURE_(STORAGE_(ACCOUNT(_NAME)?|((ACCOUNT|ACCESS|MASTER|SAS)_)?KEY|(SAS_)?TOKEN)"
+    r"|(STORAGE_)?(ENDPOINT|CLIENT_ID|CLIENT_SECRET|TENANT_ID|AUTHORITY_\w+)|FEDERATED_TOKEN_FILE)"
+    r"|(AWS|GOOGLE|AZURE)_((ALLOW|PROXY|HTTP[12])_\w+|SKIP_SIGNATURE)"
 )
-"""How the names of obstore's settings end. It has no list of them, and skips others silently."""
+"""obstore skips other names silently, and offers no list. They are passed on all the same."""
 
 
 def credentials_in(text: str, file: Path, url: str) -> tuple[dict[str, str], list[str]]:
