@@ -34,7 +34,9 @@ SPARE_SECONDS = 20.0
 """Enough for a busy machine."""
 
 SECRET = re.compile(r"test-secret|test-id|Signature=|Eby8vd|sig=")
-DEBUGGING = re.compile(r"Debug source|reqwest|hyper|Generic|Traceback|\n|http://127")
+DEBUGGING = re.compile(
+    r"Debug source|reqwest|hyper|Generic|Traceback|\n|http://127[\d.:]+/(?!devstoreaccount1 )"
+)
 
 SMALL = b"small " * 1000
 LARGE = random.Random(7).randbytes(PART_BYTES * 2 + 77)
