@@ -10,7 +10,7 @@ from typing import Final
 
 from kvshim.base.errors import os_errors_as
 from kvshim.base.text import shell
-from kvshim.cli import systemd
+from kvshim.cli import service, systemd
 from kvshim.cli.output import say
 from kvshim.cli.systemd import ServiceError
 from kvshim.config import SetupFor
@@ -64,6 +64,7 @@ def stop(kind: SetupFor, undo: ExitStack) -> None:
 def mark_unfinished() -> None:
     """Raises `ServiceError`."""
     with os_errors_as(ServiceError, f"cannot write {UNFINISHED}"):
+        service.make_parent(UNFINISHED)
         systemd.write(UNFINISHED, "")
 
 

@@ -167,7 +167,9 @@ def test_member_with_equal_settings_takes_the_version(members, own, others):
     assert (plan.shared_changes, plan.fetched_version) == ([], version(others))
 
 
-@pytest.mark.parametrize(("own", "others"), [("ab", "ac"), ("", "a"), ("", ""), ("a", "a")])
+@pytest.mark.parametrize(
+    ("own", "others"), [("ab", "ac"), ("", "a"), ("a", ""), ("", ""), ("a", "a")]
+)
 @pytest.mark.parametrize("flag", ["backup-to", "backup-key-file"])
 def test_change_is_refused_while_it_could_undo_another(members, own, others, flag):
     members.own, members.others = own, others
@@ -177,9 +179,8 @@ def test_change_is_refused_while_it_could_undo_another(members, own, others, fla
     members.require_same_backups(flag)  # as Ansible passes it on each member
 
 
-@pytest.mark.parametrize(("own", "others"), [("ab", "a"), ("a", "")])
-def test_second_change_need_not_wait_for_the_others(members, own, others):
-    members.own, members.others = own, others
+def test_second_change_need_not_wait_for_the_others(members):
+    members.own, members.others = "ab", "a"
     members.require_same_backups("notify-file")
 
 

@@ -84,6 +84,8 @@ def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
             )
     elif target.has_run and needs_certificate and not is_restored:
         next_steps += target.restart_lines("so that it uses the new certificate")
+    elif target.has_run and not is_restored:
+        next_steps += target.start_lines()
     if is_restored:
         next_steps += _restored_lines(target, config)
     to_keep = [] if has_fetched else list(_keep_lines(plan, target))

@@ -70,9 +70,8 @@ def require_same_backups(
 
     Raises `KvshimError` if one of them would so lose a destination or a key that may be newer.
     """
-    is_known = bool(SettingsVersion.read().changes)
     for address, reply in others.items():
-        if _order(reply) is SettingsOrder.AHEAD or (is_known and not reply.changes):
+        if _order(reply) is SettingsOrder.AHEAD:
             continue
         taking = _taking(plan.saved, reply)
         differs = {

@@ -19,6 +19,7 @@ from kvshim.config import SetupFor
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR, SERVICE_DATA_DIR, VARIABLES
 from kvshim.config.settings_version import VERSION_FILE
 from kvshim.host.distribution import UsedStore
+from kvshim.host.service_settings import is_installed
 from kvshim.host.state import STATE_FLAG, Host, HostState
 from raft.paths import exists
 
@@ -46,7 +47,8 @@ def bypassed(host: Host) -> KvshimError:
     if found.store is not UsedStore.OWN or found.kind is SetupFor.MICROK8S:
         return other_store(host)
     install = Step(f"install {found.name} as that command says, with the old {found.identity}")
-    keep_ours = [*_reset(host), Step("connect it again", "kvshim setup"), install]
+    connect = Step("connect it again", "kvshim setup") if is_installed() else _REPEAT
+    keep_ours = [*_reset(host), connect, install]
     migrate = Step("print the steps that move its data to kvshim", "kvshim migrate plan")
     steps = [
         *under(

@@ -16,6 +16,7 @@ from kvshim.host import distributions
 from kvshim.host.k0s import storage_settings
 from kvshim.host.k3s import K3sSettings, datastore_settings
 from kvshim.host.state import Host
+from kvshim.host.unit_state import unit_state
 from kvshim.migration.api_server import ApiServerCertificate
 from kvshim.pki.client_files import ClientFiles
 
@@ -69,6 +70,12 @@ class SetupTarget:
             yield f"  {as_root(shell('systemctl', 'restart', self._found.unit))}"
         else:
             yield f"Restart the API server, {purpose}."
+
+    def start_lines(self) -> Iterator[str]:
+        """For a K3s that was stopped while its member was away."""
+        if self.kind is SetupFor.K3S and unit_state("k3s").is_stopped:
+            yield "K3s is not running. Start it:"
+            yield f"  {as_root('systemctl enable --now k3s')}"
 
     def install_lines(self, config: Config, *, is_empty: bool) -> Iterator[str]:
         """For a distribution that has not run here. `is_empty`: it is its cluster's first."""
