@@ -154,9 +154,14 @@ def build(settings: Settings, notices: list[SettingWarning]) -> Config:
 def _advertised(settings: Settings, name: str, listen_name: str) -> tuple[Url, ...]:
     """The advertised addresses; by default this machine's if it listens on all, as in etcd."""
     first = settings.urls(listen_name)[0]
-    if settings.texts.get(name) or first.host != ANYWHERE:
+    if settings.texts.get(name):
         return settings.urls(name)
-    return (replace(first, host=own_host()),)
+    if first.host == ANYWHERE:
+        return (replace(first, host=own_host()),)
+    # The default would name a port without TLS, which such a node does not have.
+    is_by_setup = SetupFor(settings.text("setup-for")) is not SetupFor.NONE
+    serves_tls = name == "advertise-client-urls" and first.tls and not first.is_unix
+    return (first,) if is_by_setup and serves_tls else settings.urls(name)
 
 
 def _initial_cluster(settings: Settings, name: str, peer_urls: tuple[Url, ...]) -> Cluster:
