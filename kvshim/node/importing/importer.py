@@ -22,6 +22,15 @@ from kvshim.store.mvcc.store import Store
 WATCH_SECONDS: Final = {ImportChecks.WARN: 1.0, ImportChecks.STRICT: 12.0}
 """Even an idle API server renews a lease every 10 s."""
 
+LARGE_REQUEST_BYTES: Final = 3 << 20
+"""A --max-request-bytes for the largest object that an API server sends."""
+LARGE_VALUE_BYTES: Final = 1_500_000
+"""Nearly the default of that flag. kine has no such limit."""
+_LARGE_VALUES: Final = (
+    "Some values are so large that updating them would fail: start every node with"
+    f" --max-request-bytes={LARGE_REQUEST_BYTES}."
+)
+
 KINE_LIMITS: Final = (
     "kine stores no users or key versions. History was not imported, modified keys have version 2,"
     " and leases restart with their full TTL."
@@ -62,10 +71,16 @@ class Importer:
 
     def load_keys(self, versions: Iterable[KeyValue], revision: int, total: int) -> None:
         self._read_at = time.monotonic()
+        versions = map(self._note_size, versions)
         with self.options.progress("Importing keys") as advance:
             load_present(
                 versions, Revision(revision), self.store, lambda done: advance(done, total)
             )
+
+    def _note_size(self, version: KeyValue) -> KeyValue:
+        if len(version.value) > LARGE_VALUE_BYTES:
+            self.notes.append(_LARGE_VALUES)
+        return version
 
     def compare_keys(self, versions: Iterable[KeyValue], total: int) -> None:
         if self.options.checks is not ImportChecks.NONE:
