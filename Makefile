@@ -107,7 +107,7 @@ FAULTS ?= 100
 MINUTES ?= 30
 MUTANTS ?= 100
 
-STORIES := stacked stacked-upgrade stacked-recovery etcd-habits pair migration external external-recovery front-ends helm production restore
+STORIES := stacked stacked-upgrade stacked-recovery etcd-habits pair migration external external-recovery front-ends helm production restore move
 STORY ?= $(STORIES)
 CLUSTER_PARTS := clusters repairs bad-days faults
 # These must pass on the commit of a release. The other parts rotate.

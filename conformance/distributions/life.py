@@ -1,17 +1,18 @@
-"""The whole life of a cluster, from the move to the way back, by a distribution's page."""
+"""The whole life of a cluster, from the move to the way back, by a distribution's page.
+
+It is one that `kvshim setup` has not made: those have their stories in conformance/real_cluster.
+"""
 
 import json
 import re
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Protocol
 
 from conformance.distributions.machines import Machine
-from conformance.distributions.printed import PrintedPlan, check, not_ok
+from conformance.distributions.printed import WITHOUT_SETUP, PrintedPlan, check, not_ok, sources_of
 from conformance.real_cluster.blocks import block
 from kvshim import __version__
-from tests.support.datastore import BUILD_DIR
-from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, previous_version
+from tests.support.previous_versions import PREVIOUS_RELEASE
 
 BACKUPS = "/var/backups/kvshim"
 """The plan's default, which is the hardest case: each machine has its own."""
@@ -44,7 +45,7 @@ def live(page: ManualPage, machines: Sequence[Machine]) -> None:
     first, second, third, fourth = machines
     life = _Life(page, first)
     life.works("installed")
-    assert not_ok(PrintedPlan([first]).move()) == {}
+    assert not_ok(PrintedPlan([first], release=WITHOUT_SETUP).move()) == {}
     life.works("moved")
 
     life.add(second)
@@ -110,9 +111,7 @@ class _Life:
 
     def upgrade(self) -> None:
         """There is no later version, so the members first go back to the last release."""
-        release, commit = PREVIOUS_RELEASE, RELEASES[PREVIOUS_RELEASE]
-        previous_version(BUILD_DIR, commit)
-        sources = Path("/run/lab/repository/build/releases", commit)
+        release, sources = PREVIOUS_RELEASE, sources_of(PREVIOUS_RELEASE)
         for machine in self.members:
             machine.run(f"ln -s {sources} kvshim_{release}_amd64.deb")
         for version in (release, __version__):

@@ -22,6 +22,8 @@ from conformance.distributions.stand_ins import ADDRESS, CERT, KEY, NAME, SNAP, 
 BACKEND, ARGS = SNAP / "var/kubernetes/backend", SNAP / "args/kube-apiserver"
 DQLITE_SOCKET = BACKEND / "kine.sock:12379"
 NO_DQLITE, CLUSTERED = SNAP / "var/lock/no-k8s-dqlite", SNAP / "var/lock/no-cert-reissue"
+LAB, EXPORTS = Path("/run/lab/shared"), Path("/mnt/shared/microk8s")
+"""The machines of conformance/real_cluster have only a share, to which `add_node` copies files."""
 COPIES = {
     "cafile": "remote-etcd-ca.crt",
     "certfile": "remote-etcd.crt",
@@ -68,11 +70,18 @@ def k8s_dqlite() -> None:
     signal.signal(signal.SIGTERM, lambda *_: None)  # kine gets it too
     stand_ins.start_kine(BACKEND / "state.db", DQLITE_SOCKET)
     os.wait()
-    _leave_dqlite_files()
+    if LAB.exists():  # elsewhere, the test has put real ones there
+        _leave_dqlite_files()
 
 
-def add_node() -> None:
-    print(f"microk8s join {ADDRESS}:25000/token")
+def add_node(*flags: str) -> None:
+    """The short format has a line for each address, with that of the default route first."""
+    run("systemctl", "is-active", "snap.microk8s.daemon-kubelite")
+    if not LAB.exists():
+        folders, copy = f"{SNAP}/{{args,certs,credentials,var/lock}}", EXPORTS / ADDRESS
+        bash(f"mkdir -p {copy}; cp -rL --parents {folders} {copy}")
+    for address in [ADDRESS, *["fd00::1"] * ("--format=short" in flags)]:
+        print(f"microk8s join {address}:25000/token/check")
 
 
 def join(connection: str) -> None:
@@ -144,7 +153,9 @@ def _flags(file: Path) -> list[str]:
 
 def _on(host: str, path: Path) -> Path:
     """A file of another machine."""
-    return Path(f"/proc/{int(Path('/run/lab/shared', host).read_text())}/root{path}")
+    if not LAB.exists():
+        return Path(f"{EXPORTS / host}{path}")
+    return Path(f"/proc/{int((LAB / host).read_text())}/root{path}")
 
 
 def _leave_dqlite_files() -> None:

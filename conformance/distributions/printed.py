@@ -4,9 +4,17 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import dropwhile, takewhile
+from pathlib import Path
+from typing import Self
 
 from conformance.distributions.machines import Machine
+from tests.support.datastore import BUILD_DIR
 from tests.support.messages import wording
+from tests.support.previous_versions import RELEASES, previous_version
+
+SAVED = "/etc/kvshim/migration-plan.txt"
+WITHOUT_SETUP = "0.7.0"
+"""The last release whose plans did not run `kvshim setup`."""
 
 STEP = re.compile(r"^(B?)\d+\. ((?:.+\n)+)\n((?: {6}.*\n)+)", re.MULTILINE)
 RESULT = re.compile(r"^(OK|FAILED|SKIPPED) +(\w+(?: store)?)", re.MULTILINE)
@@ -18,9 +26,23 @@ class PrintedPlan:
     machines: Sequence[Machine]
     pasted: str = ""
     """What the operator types at a prompt."""
+    flags: str = ""
+    release: str = ""
+    """An earlier one that prints the plan. This version still runs its steps."""
+    text: str = ""
+
+    @classmethod
+    def saved(cls, machines: Sequence[Machine]) -> Self:
+        return cls(machines, text=machines[0].run(f"cat {SAVED}"))
 
     def __post_init__(self) -> None:
-        self.text = self.machines[0].run("kvshim migrate plan")
+        if self.text:
+            return
+        command = f"kvshim migrate plan {self.flags}"
+        if self.release:
+            link = f"ln -s {sources_of(self.release)} /run/lab/release"
+            command = f"{link}; {command}; rm /run/lab/release"
+        self.text = self.machines[0].run(command)
         print(self.text)
 
     def move(self, since: str = "", until: str = "") -> str:
@@ -51,6 +73,12 @@ class PrintedPlan:
                 outputs = [machine.run(f"set +e\n{commands}", self.pasted) for machine in chosen]
             print(text, *outputs, sep="\n")
         return "".join(outputs)
+
+
+def sources_of(release: str) -> Path:
+    """Where the machines find them."""
+    previous_version(BUILD_DIR, RELEASES[release])
+    return Path("/run/lab/repository/build/releases", RELEASES[release])
 
 
 def not_ok(output: str) -> dict[str, str]:

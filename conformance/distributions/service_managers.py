@@ -89,7 +89,7 @@ def stop(unit: str) -> None:
 
 def systemctl(*arguments: str) -> bool:
     verb, *names = (word for word in arguments if not word.startswith("-"))
-    if verb == "daemon-reload":
+    if verb in ("daemon-reload", "reset-failed"):
         return True
     unit = names[-1].removesuffix(".service")
     exists = (UNITS / f"{unit}.service").exists() or signal_unit(unit)

@@ -8,10 +8,10 @@ import pytest
 
 from conformance.distributions.life import live
 from conformance.distributions.machines import Machine
-from conformance.distributions.printed import PrintedPlan, check, not_ok, take_advice
+from conformance.distributions.printed import SAVED, PrintedPlan, check, not_ok, take_advice
 from conformance.real_cluster.blocks import block
 from tests.support.distributions import SECRET
-from tests.support.messages import says, wording
+from tests.support.messages import pattern, says, wording
 from tests.support.postgres import find_programs
 
 pytestmark = pytest.mark.timeout(1200)
@@ -89,7 +89,10 @@ def test_sqlite_moves_by_the_printed_steps(boot):
 
     plan = PrintedPlan([machine])
 
-    assert machine.run(files) == before
+    assert set(machine.run(files).split()) - set(before.split()) == {
+        f"/run/lab/etc/upper{SAVED[4:]}"
+    }
+    assert machine.run(f"cat {SAVED}") in plan.text
     assert not_ok(plan.move()) == {}
     assert machine.config_maps() == ["before"]
 
@@ -102,8 +105,8 @@ def test_ways_back_from_an_unfinished_and_a_second_attempt(boot):
         assert "--backup-to" in machine.run(f"kvshim migrate plan --backup-to {folder}", code=1)
     plan = PrintedPlan([machine])
     plan.move(until="import the data")
-    with pytest.raises(AssertionError, match="No such file"):
-        plan.move("start kvshim")
+    with pytest.raises(AssertionError, match=f"(?s)no new cluster.*{SAVED}"):
+        plan.move("point k3s")  # without the import
     plan.go_back()
     machine.wait_ready()
     plan.move()
@@ -122,6 +125,31 @@ def test_ways_back_from_an_unfinished_and_a_second_attempt(boot):
     machine.run("systemctl is-active k3s")
     machine.run(block("k3s-back-stop") + block("k3s-back-restore"))
     assert machine.config_maps() == ["before", "later"]
+
+
+@nightly
+def test_lost_plan_is_named_and_k3s_cannot_start_empty(boot):
+    [machine] = boot(1)
+    install(machine)
+    machine.kubectl("create configmap before")
+    plan = PrintedPlan([machine], flags="--backup-to /run/lab/shared/nas")
+    plan.move(until="start kvshim")
+
+    machine.run("systemctl start --no-block k3s; sleep 5; ! k3s kubectl get namespaces")
+    machine.run(f"test ! -e {DB}/state.db; systemctl stop k3s")
+    assert SAVED in machine.run("kvshim migrate plan", code=1)
+    assert SAVED in check(machine, "writes")
+
+    plan = PrintedPlan.saved([machine])
+    with pytest.raises(AssertionError, match=pattern(wording("setup.key_needs_terminal"))):
+        plan.move("start kvshim")
+    machine.run("chmod 777 /run/lab/shared")
+    [setup] = re.findall(r"kvshim setup .*", plan.text)
+    said = machine.run(f"script -qec '{setup}' /dev/null", "yes\n\n\n")
+    assert "encrypted backup" in said
+    assert SAVED in said
+    assert not_ok(plan.move("start the api server")) == {}
+    assert machine.config_maps() == ["before"]
 
 
 @nightly
@@ -164,11 +192,12 @@ def test_two_servers_move_from_postgres_to_members_and_to_front_ends(boot):
     plan.go_back()
     assert second.config_maps() == ["before"]
 
-    plan.move(until="start kvshim")
+    plan.move(until="point k3s")
     for machine in servers:
         machine.run(block("k3s-front-end-certificate"))
         machine.run(block("k3s-front-end"), f"{DATABASE}?sslmode=disable\n")
-    assert not_ok(plan.move("point k3s to kvshim")) == {"backups": "SKIPPED"}
+    plan.move("point k3s", "start kvshim")
+    assert not_ok(plan.move("start the api server")) == {"backups": "SKIPPED"}
     assert second.config_maps() == ["before"]
 
 
@@ -219,7 +248,7 @@ def test_check_finds_a_stale_member(boot):
     second.run("etcdctl --cacert /etc/lab.crt --cert /etc/lab.crt --key /etc/lab.key defrag")
     plan.move(until="etcd alone")
     first.run(f"kvshim import {DB}/etcd --accept-lost-entries --data-dir /var/lib/kvshim")
-    plan.move("keep the old store", "check the move")
+    plan.move("point k3s", "check the move")
 
     assert "/registry/configmaps/default/lost" in check(second, "data")
 

@@ -77,12 +77,12 @@ def test_check_finds_a_join_without_kvshim_and_a_leave(boot):
     first, second = boot(2)
     install(first)
     plan = PrintedPlan([first])
-    assert "microk8s remove-node" in plan.text.rpartition("\n\n")[2]
+    assert "microk8s remove-node" in plan.text.partition("After the move")[2]
     plan.move()
 
     MicroK8sPage().add(first, second)
     assert RESTART in check(second, "writes")
-    second.run(f"{first.run('kvshim add-node').strip()} --install-service; {RESTART}")
+    second.run(f"{first.run('kvshim add-node').strip()}; {RESTART}")
     second.wait_ready()
     second.run("microk8s leave", code=1)
     assert not_ok(check(second)) == {"data": "SKIPPED"}

@@ -57,7 +57,7 @@ def test_full_etcd_on_ipv6_loopback_moves_to_a_kvshim_that_takes_writes(machine)
     plan = PrintedPlan([machine])
 
     assert "NOSPACE" in machine.run(f"{etcdctl} alarm list")
-    plan.move(until="turn backups on")
+    plan.move(until="start the api server")
     machine.run("kvshim status --check")
 
 

@@ -7,7 +7,7 @@ import shlex
 import pytest
 
 from conformance.distributions.machines import Machine
-from conformance.distributions.printed import PrintedPlan, procedure
+from conformance.distributions.printed import WITHOUT_SETUP, PrintedPlan, procedure
 from tests.support.messages import says, wording
 
 pytestmark = pytest.mark.timeout(900)
@@ -245,10 +245,10 @@ def test_reinstalled_k3s_keeps_its_new_cluster_by_a_migration(boot):
 @nightly
 def test_migrated_node_keeps_its_clients_and_its_retention(boot, tmp_path):
     tmp_path.chmod(0o755)
-    [machine] = boot(1)
+    machine, second = boot(2)
     machine.install_k3s()
     machine.wait_ready()
-    PrintedPlan([machine]).move()
+    PrintedPlan([machine], release=WITHOUT_SETUP).move()
     machine.run("kvshim install-service --backup-keep=2000h; kvshim status")
     machine.run("sed -i /BACKUP_KEEP/d /etc/default/kvshim; systemctl restart kvshim")
     before, k3s = settings(machine), machine.run("cat /etc/rancher/k3s/*/*")
@@ -263,6 +263,8 @@ def test_migrated_node_keeps_its_clients_and_its_retention(boot, tmp_path):
     }
     assert machine.run("cat /etc/rancher/k3s/*/*") == k3s
     machine.wait_ready()
+    join(machine, second)
+    assert "http://" not in machine.run(f"{ETCDCTL} member list")
 
 
 @nightly

@@ -27,6 +27,7 @@ PACKAGES = "systemd-sysv,dbus,iproute2,procps,sudo,python3,curl,ca-certificates"
 MODULES = (
     *("conformance/distributions/stand_ins.py", "conformance/distributions/service_managers.py"),
     *("conformance/distributions/k3s_bootstrap.py", "tests/support/distributions.py"),
+    "conformance/distributions/microk8s_stand_in.py",
 )
 PROGRAMS = (
     *(BUILD_DIR / name for name in ("etcdctl", "kine", "kube-apiserver")),

@@ -7,6 +7,8 @@ kvshim.migration is imported late, because it loads grpc.
 from __future__ import annotations
 
 import os
+import re
+import shutil
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +18,7 @@ import click
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
+from kvshim.config import SetupFor
 from kvshim.config.service_variables import service_data_dir
 from kvshim.host import distributions
 from kvshim.host.distribution import UsedStore
@@ -71,6 +74,22 @@ def added_node_lines(data_dir: Path) -> Iterator[str]:
             f"Add --install-service to the join command. A new machine joins {found.name} only"
             f" after that: see {found.page}."
         )
+
+
+def microk8s_join(data_dir: Path, host: str) -> str:
+    """A new `microk8s join` command, if MicroK8s runs on this node. It prefers this address."""
+    from kvshim.migration.programs import run_program
+
+    if (found := _served_by(data_dir)) is None or found.kind is not SetupFor.MICROK8S:
+        return ""
+    with suppress(KvshimError):  # the join then names the step
+        shown = run_program("microk8s", "add-node", "--format=short").stdout
+        connections = re.findall(r"(?m)^microk8s join ([][\w.:]+:\d+/[\w/]+)$", shown)
+        connections.sort(key=lambda each: not each.startswith(f"{host}:"))
+        # sudo's PATH may lack the folder of snaps.
+        program = "microk8s" if shutil.which("microk8s") else "/snap/bin/microk8s"
+        return shell(program, "join", connections[0]) if connections else ""
+    return ""
 
 
 def removed_node_lines(data_dir: Path) -> Iterator[str]:

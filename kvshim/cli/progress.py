@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
 
 from rich.console import Console
 from rich.progress import (
@@ -14,6 +15,9 @@ from rich.progress import (
     TextColumn,
     TimeRemainingColumn,
 )
+
+from kvshim.base.progress import Progress as Bars
+from kvshim.base.progress import no_progress
 
 Advance = Callable[[float, float], None]
 """Called with the amount done, and the total."""
@@ -58,6 +62,11 @@ class PassingBars:
     def close(self) -> None:
         """Remove all bars, also those of an iterator that was left unfinished."""
         self._progress.stop()
+
+
+def passing_bars() -> AbstractContextManager[Bars]:
+    """`PassingBars` on a terminal."""
+    return closing(PassingBars()) if sys.stderr.isatty() else nullcontext(no_progress)
 
 
 def _columns() -> tuple[ProgressColumn, ...]:

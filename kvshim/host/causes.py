@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -18,13 +18,16 @@ from kvshim.host import distributions, service_state
 from kvshim.host.distribution import UsedStore
 
 
-def with_host_causes(status: NodeStatus, data_dir: Path) -> NodeStatus:
+def with_host_causes(
+    status: NodeStatus, data_dir: Path, without: Collection[StatusCode] = ()
+) -> NodeStatus:
     """The status of the node in `data_dir`, with the warnings about its machine."""
     if os.geteuid() != 0 or not is_service_data_dir(data_dir):
         return status
     setup_for = service_setting("setup-for")
     kinds = (kind for kind in distributions.DISTRIBUTIONS if kind.value == setup_for)
     found = [cause for kind in kinds for cause in _causes(kind, status.view.member_id)]
+    found = [cause for cause in found if cause.code not in without]
     if not found:
         return status
     order = list(Severity)

@@ -7,10 +7,13 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from pathlib import Path
 
+from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError
+from kvshim.base.text import shell
 from kvshim.config import SetupFor
 from kvshim.config.own_host import is_own_host
 from kvshim.config.url import parse_url
+from kvshim.pki.client_files import ClientFiles
 from raft.paths import exists
 
 
@@ -89,6 +92,8 @@ class DistributionSettings:
 
     def __init__(self, root: Path) -> None:
         self.root = root
+        self.plan_file = root / "etc/kvshim/migration-plan.txt"
+        """The latest plan for its move to kvshim, with the way back."""
 
     @classmethod
     def is_installed_in(cls, root: Path) -> bool:
@@ -101,6 +106,20 @@ class DistributionSettings:
     @property
     def has_run(self) -> bool:
         return exists(self.kubeconfig)
+
+    @property
+    def awaits_certificate(self) -> bool:
+        """Do its settings name kvshim's certificate before that exists, as during a move?"""
+        file = ClientFiles.in_folder(self.certificates).certificate
+        return self.etcd is not None and self.etcd.cert_file == str(file) and not exists(file)
+
+    @property
+    def saved_plan_steps(self) -> list[Step]:
+        """For a refusal that an unfinished migration may have caused."""
+        read = shell("less", self.plan_file)
+        text = "continue with its plan, or take the way back at its end"
+        step = Step(text, read, condition="if you have begun a migration")
+        return [step] if exists(self.plan_file) else []
 
     @property
     def store(self) -> UsedStore:

@@ -30,7 +30,7 @@ class MicroK8sSettings(DistributionSettings):
     name = "MicroK8s"
     page = "docs/microk8s.md"
     unit = "snap.microk8s.daemon-kubelite"
-    to_keep = "/var/snap/microk8s/current/certs"
+    to_keep = "certs, credentials and args in /var/snap/microk8s/current"
     identity = "CA"
     reset = "snap remove microk8s"
     prefix_setting = "--etcd-prefix"
@@ -56,6 +56,8 @@ class MicroK8sSettings(DistributionSettings):
         self.api_server_flags = self._read(self.api_server_args) if self.is_installed else {}
         self.dqlite_flags = self._read(dqlite_args) if exists(dqlite_args) else {}
         self.prefix = key_prefix(self.api_server_flags.get("etcd-prefix", ""))
+        self.cluster_lock = self.snap_dir / "var/lock/no-cert-reissue"
+        """`microk8s join` creates it on both nodes."""
         self.kubectl = ["microk8s", "kubectl"]
         self.kubeconfig = self.snap_dir / "credentials/client.config"
         self.certificates = self.snap_dir / "certs/kvshim"

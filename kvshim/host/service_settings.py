@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 from kvshim.base.errors import KvshimError
@@ -19,7 +19,7 @@ from kvshim.config.service_variables import (
     service_data_dir,
     service_variables,
 )
-from raft.paths import exists
+from raft.paths import exists, is_dir
 
 
 def is_installed() -> bool:
@@ -37,6 +37,23 @@ def uses_data_dir(data_dir: Path) -> bool:
 
 def holds_data(directory: Path) -> bool:
     return any(exists(directory / name) for name in ("raft.db", "joined.json"))
+
+
+def holds_unserved_import(directory: Path) -> bool:
+    """Has it only a store that no node has served? Raises `KvshimError`.
+
+    A node enters its members into the store before it serves.
+    """
+    from kvshim.store.apply.members import META_NAME
+    from kvshim.store.backend.member_file import read_member
+    from kvshim.store.backend.paged_reader import PagedReader, store_in
+
+    if not is_dir(directory) or holds_data(directory) or (path := store_in(directory)) is None:
+        return False
+    if (note := read_member(directory)) is not None and note.member_id:
+        return False
+    with closing(PagedReader(path)) as store:
+        return not store.is_unused() and not store.meta(META_NAME)
 
 
 def with_service_settings(flags: Sequence[str]) -> list[str]:

@@ -11,6 +11,7 @@ from typing import Final, Self
 from kvshim.config import ClusterState, Config, SetupFor
 from kvshim.host import distributions, service_settings, service_state
 from kvshim.host.distribution import DistributionSettings, UsedStore
+from kvshim.host.microk8s import MicroK8sSettings
 from kvshim.pki.client_files import ClientFiles
 from kvshim.store.backend.member_file import Began, read_member
 from raft.paths import exists
@@ -29,7 +30,7 @@ class HostState(Enum):
     OTHER_STORE = auto()
     """No data, and the distribution has another store."""
     UNSERVED = auto()
-    """Data that no service has served: of an interrupted setup or join, or of a restore."""
+    """Data that no service has served: of an interrupted setup or join, a restore or a move."""
     NODE = auto()
     """The service's data, which the distribution uses or can still use."""
     BYPASSED = auto()
@@ -46,14 +47,17 @@ class Host:
     uses_kvshim: bool
     """The distribution's settings name this node."""
     has_used_kvshim: bool
-    is_founder: bool
-    """Its node began a cluster empty, and not by a restore, an import or a join."""
+    began: Began
 
     @classmethod
     def read(cls, config: Config, saved: Mapping[str, str]) -> Self:
         """For a node with these settings; `saved` are the service's. Raises `KvshimError`."""
         found, data_dir = distributions.read(config.setup_for), config.data_dir
-        has_data = service_settings.holds_data(data_dir)
+        # An import counts only once the distribution has been switched to it.
+        is_import = found.awaits_certificate and service_settings.holds_unserved_import(data_dir)
+        has_data = is_import or service_settings.holds_data(data_dir)
+        note = read_member(data_dir) if has_data else None
+        began = Began.IMPORTED if is_import else note.began if note else Began.UNKNOWN
         # kubeadm may reach its members through a load balancer.
         is_through_balancer = (
             found.kind is SetupFor.KUBEADM
@@ -66,14 +70,14 @@ class Host:
         if not uses_kvshim and found.store is not UsedStore.NONE:
             state = HostState.BYPASSED if has_data else HostState.OTHER_STORE
         elif has_data:
-            has_served = STATE_FLAG in saved or service_state.is_enabled() or found.has_run
+            is_moving = began is Began.IMPORTED and found.awaits_certificate
+            has_served = STATE_FLAG in saved or service_state.is_enabled()
+            has_served |= found.has_run and not is_moving
             state = HostState.NODE if has_served else HostState.UNSERVED
         else:
             is_lost = has_used_kvshim or forbids_new_cluster(saved)
             state = HostState.DATA_LOST if is_lost else HostState.FRESH
-        note = read_member(data_dir) if has_data else None
-        is_founder = note is not None and note.began is Began.FOUNDED
-        return cls(state, data_dir, found, uses_kvshim, has_used_kvshim, is_founder)
+        return cls(state, data_dir, found, uses_kvshim, has_used_kvshim, began)
 
     @property
     def has_data(self) -> bool:
@@ -82,7 +86,20 @@ class Host:
     @property
     def begins_cluster(self) -> bool:
         """Would `kvshim setup` found a cluster here, or finish founding one?"""
-        return not self.has_data or (self.state is HostState.UNSERVED and self.is_founder)
+        is_first = self.began is Began.FOUNDED or self.is_switched_to_import
+        return not self.has_data or (self.state is HostState.UNSERVED and is_first)
+
+    @property
+    def is_switched_to_import(self) -> bool:
+        """Has a move reached the point at which the distribution waits for `kvshim setup`?"""
+        return self.began is Began.IMPORTED and self.kubernetes.awaits_certificate
+
+    @property
+    def awaits_microk8s_join(self) -> bool:
+        """Does MicroK8s run alone on its Dqlite, as it does until `microk8s join`?"""
+        found = self.kubernetes
+        is_alone = isinstance(found, MicroK8sSettings) and not exists(found.cluster_lock)
+        return is_alone and found.store is UsedStore.OWN
 
 
 def forbids_new_cluster(saved: Mapping[str, str]) -> bool:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 import stat
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -29,7 +27,8 @@ from kvshim.migration.check_line import CheckLine, failed, ok, skipped
 from kvshim.migration.distribution import Distribution, MigrationError
 from kvshim.migration.microk8s import MicroK8s
 from kvshim.migration.microk8s_nodes import LIST_NODES, addresses_by_node, check_nodes, half_left
-from kvshim.migration.plan import LOCAL_BACKUPS, backup_commands
+from kvshim.migration.plan import LOCAL_BACKUPS
+from kvshim.migration.programs import run_program
 from kvshim.migration.sources import StoreEndpoint
 from kvshim.migration.store_checks import StoreChecks, opened_stores
 from kvshim.pki.files import Pki
@@ -201,14 +200,14 @@ class _Machine:
 
     def reboot(self) -> CheckLine:
         for unit in ("kvshim", self._found.unit):
-            if _run("systemctl", "is-enabled", unit).returncode:
+            if run_program("systemctl", "is-enabled", unit).returncode:
                 return failed(f"{unit} does not start at boot.", f"systemctl enable {unit}")
         return ok(f"kvshim and {self._found.name} start at boot.")
 
     def _kubectl(self, *arguments: str) -> str:
         found = self._found
         flags = (f"--kubeconfig={found.kubeconfig}", "--namespace=kube-system")
-        done = _run(*found.kubectl, *arguments, *flags)
+        done = run_program(*found.kubectl, *arguments, *flags)
         if done.returncode:
             reason = done.stderr.strip().rpartition("\n")[2]
             raise MigrationError(
@@ -227,9 +226,9 @@ def _backups_in(status: NodeStatus) -> CheckLine | None:
     reports = status.view.backups or ()
     if not reports:
         return failed(
-            "Backups are off. Turn them on, on every server; a network share or an object store is"
-            " better than this folder:",
-            *backup_commands(LOCAL_BACKUPS),
+            "Backups are off. Turn them on, on every server. This folder is lost with its machine;"
+            " docs/backups.md shows how to encrypt them in a share or a bucket:",
+            f"kvshim install-service --backup-to={LOCAL_BACKUPS}",
         )
     for cause in status.health.causes:
         if cause.code in (
@@ -250,22 +249,3 @@ def _others_may(path: Path, permission: int) -> bool:
     path = path.resolve()
     can_reach = all(folder.stat().st_mode & stat.S_IXOTH for folder in path.parents)
     return can_reach and bool(path.stat().st_mode & permission)
-
-
-def _run(*command: str) -> subprocess.CompletedProcess[str]:
-    # sudo's PATH may lack the directories that distributions install into.
-    path = f"{os.environ.get('PATH', os.defpath)}:/usr/local/bin:/snap/bin"
-    try:
-        return subprocess.run(
-            command,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            errors="replace",
-            env=os.environ | {"PATH": path},
-            timeout=_CALL_SECONDS_MAX,
-            check=False,
-        )
-    except OSError as error:
-        raise MigrationError(f"cannot run {command[0]}: {error.strerror}") from None
-    except subprocess.TimeoutExpired:
-        raise MigrationError(f"`{shell(*command)}` did not finish") from None

@@ -53,6 +53,7 @@ class MigrationProcedure:
     prepare: Sequence[MigrationStep] = ()
     copies: Sequence[Path] = ()
     """Other members' directories, which `prepare` fetches for the import."""
+    switch: Sequence[str]
     retire: Sequence[str]
     """Keeps the old store from starting again."""
     freed_ports: Sequence[int] = ()
@@ -60,7 +61,8 @@ class MigrationProcedure:
     quota: str = ""
     """etcd's --quota-backend-bytes, if it is set."""
     certificates: Path
-    switch: Sequence[str]
+    before_start: Sequence[str] = ()
+    """Needs the client certificate."""
     start: Sequence[str]
     finish: Sequence[MigrationStep] = ()
     kept: Sequence[Path]
@@ -76,6 +78,19 @@ class MigrationProcedure:
     notes: Sequence[str]
     afterwards: Sequence[str] = ()
     """What replaces the distribution's commands that no longer work."""
+    is_simple: bool = False
+    """The source is a single server's working store, and `switch` commits by one synced rename."""
+
+
+@dataclass(frozen=True, slots=True)
+class MoveCommands:
+    """What `kvshim setup` needs besides a simple procedure. It holds after the switch too."""
+
+    pause: Sequence[str]
+    """Stops the API server, which still starts at the next boot."""
+    resume: Sequence[str]
+    switch_back: Sequence[str]
+    """Undoes the switch, in one synced step."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +120,10 @@ class Distribution(DistributionSettings):
     def leftover(self) -> Leftover | None:
         """None if the old store is off and stays off."""
         raise NotImplementedError
+
+    def move_commands(self) -> MoveCommands | None:
+        """None if it always needs a printed plan."""
+        return None
 
 
 def unsupported(what: str) -> MigrationError:
@@ -146,6 +165,17 @@ def move_aside(path: Path) -> str:
 def keep_copy(path: Path) -> str:
     """A second run does not overwrite the copy."""
     return f"test -e {shell(original(path))} ||\n  cp -p {shell(path)}{{,.before-kvshim}}"
+
+
+def draft_of(path: Path) -> Path:
+    """Where the new content of a file is prepared. No distribution reads that name."""
+    return path.with_name(f"{path.name}.new")
+
+
+def commit_draft(path: Path) -> list[str]:
+    """After a power cut, the file has all of its old content, or all of the new."""
+    file, folder = shell(path), shell(path.parent)
+    return [f"sync -f {folder}", f"mv -T {file}{{.new,}}", f"sync -f {folder}"]
 
 
 def write_lines(lines: Sequence[str], redirection: str) -> str:

@@ -137,7 +137,8 @@ class K0s(K0sSettings, Distribution):
     ) -> MigrationProcedure:
         certificates, file = self.certificates, shell(self.config_file)
         # The API server has a user of its own, who owns this key.
-        switch = [shell("chown", "-R", f"--reference={self.pki_dir / 'server.key'}", certificates)]
+        give = shell("chown", "-R", f"--reference={self.pki_dir / 'server.key'}", certificates)
+        switch = []
         if not exists(self.config_file):
             switch.append(f"mkdir -p {shell(self.config_file.parent)}")
             switch.append(f"test -e {file} || {write_lines(EMPTY_CONFIG, f'> {file}')}")
@@ -151,6 +152,7 @@ class K0s(K0sSettings, Distribution):
             freed_ports=(2380,),  # kine's metrics
             certificates=certificates,
             switch=[*switch, f"k0s config validate --config {file}"],
+            before_start=[give],
             start=["systemctl enable --now k0scontroller"],
             kept=[*old, self.config_file],
             landmark=source.path if isinstance(source, StoreFiles) else None,

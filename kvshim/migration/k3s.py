@@ -29,6 +29,9 @@ from kvshim.migration.distribution import (
     MigrationError,
     MigrationProcedure,
     MigrationStep,
+    MoveCommands,
+    commit_draft,
+    draft_of,
     dropped_settings,
     keep_copy,
     move_aside,
@@ -59,6 +62,10 @@ _RANCHER: Final = (
     "Rancher manages this K3s, and expects embedded etcd: its health checks, snapshots, upgrades"
     " and new servers would fail after the move. Do not move while Rancher provisions the cluster"
 )
+_LEADER_ELECTION: Final = (
+    "Without SQLite, K3s turns leader election on. It then writes more, and restarts if the disk"
+    " stalls for more than ten seconds."
+)
 _METRICS: Final = (
     "etcd-expose-metrics has no effect after the move. To keep the metrics, then run"
     " `kvshim install-service --listen-metrics-urls=http://ADDRESS:2381` on one server at a time,"
@@ -80,7 +87,9 @@ class K3s(K3sSettings, Distribution):
             scheme = re.match(r"\w+://", url)
             origin = self.settings["datastore-endpoint"][-1].origin
             raise unsupported(f"the datastore-endpoint {scheme[0] if scheme else ''}… in {origin}")
-        return self._from("SQLite", StoreFiles(self.db_dir / "state.db"), [], self.db_dir)
+        common = self._from("SQLite", StoreFiles(self.db_dir / "state.db"), [], self.db_dir)
+        notes = [*common.notes, _LEADER_ELECTION]
+        return replace(common, notes=notes, is_simple=not self._flags_to_remove())
 
     def old_store(self) -> StoreLocation | None:
         if exists(etcd := original(self.db_dir / "etcd")):
@@ -98,6 +107,13 @@ class K3s(K3sSettings, Distribution):
                 [move_aside(self.db_dir)],
             )
         return None
+
+    def move_commands(self) -> MoveCommands:
+        return MoveCommands(
+            pause=["systemctl stop k3s"],
+            resume=["systemctl start --no-block k3s"],
+            switch_back=[shell("rm", self.drop_in), shell("sync", self.drop_in.parent)],
+        )
 
     def _is_managed_by_rancher(self) -> bool:
         has_settings = any(path.name == "50-rancher.yaml" for path in self.files)
@@ -193,7 +209,8 @@ class K3s(K3sSettings, Distribution):
         return replace(
             common,
             prepare=[alone, wait_for_etcd(etcd, self.unit)],
-            retire=["systemctl stop k3s", *common.retire],
+            # With the new settings, a restart would serve the API from the old etcd.
+            switch=["systemctl stop k3s", *common.switch],
             freed_ports=(2379, 2380),
             warnings=warnings,
             finish=[finalizers],
@@ -231,7 +248,8 @@ class K3s(K3sSettings, Distribution):
 
     def _write_drop_in(self, lines: Sequence[str]) -> list[str]:
         path = self.drop_in
-        return [f"mkdir -p {shell(path.parent)}", write_lines(lines, f"> {shell(path)}")]
+        write = write_lines(lines, f"> {shell(draft_of(path))}")
+        return [f"mkdir -p {shell(path.parent)}", write, *commit_draft(path)]
 
 
 def _etcd_url() -> str:

@@ -21,7 +21,9 @@ from kvshim.migration.distribution import (
     MigrationError,
     MigrationProcedure,
     MigrationStep,
-    keep_copy,
+    MoveCommands,
+    commit_draft,
+    draft_of,
     original,
     refuse_overrides,
     unsupported,
@@ -34,11 +36,11 @@ from raft.paths import exists
 _API_SERVER: Final = "microk8s.daemon-{apiserver-kicker,kubelite}"
 """The kicker starts kubelite when the machine's addresses change."""
 _DQLITE: Final = "microk8s.daemon-k8s-dqlite"
+_HOLD_REFRESHES: Final = "snap list microk8s | grep -w held || snap refresh --hold=24h microk8s"
 _SPARE: Final = "2"
 _HABITS: Final = (
-    "Before `microk8s join`, a control plane node needs MicroK8s 1.28 or newer, and kvshim: run"
-    " `kvshim add-node` on a voter, and the printed command with --install-service on the new node."
-    " Otherwise the join reports success, but the node never appears. Workers join as before.",
+    "Instead of `microk8s add-node`, run `kvshim add-node` for a control plane node, which needs"
+    " MicroK8s 1.28 or newer. Workers join as before.",
     "Instead of `microk8s leave` on a control plane node, drain it, and run"
     " `snap remove microk8s` there.",
     "Instead of `microk8s remove-node`, run `microk8s kubectl delete node NAME` and, unless it is a"
@@ -54,7 +56,6 @@ class MicroK8s(MicroK8sSettings, Distribution):
         dqlite = self.dqlite_flags
         self._backend = Path(dqlite.get("storage-dir") or self.snap_dir / "var/kubernetes/backend")
         self._lock = self.snap_dir / "var/lock/no-k8s-dqlite"
-        self.cluster_lock = self.snap_dir / "var/lock/no-cert-reissue"
         self._socket = StoreEndpoint(dqlite.get("listen", ""))
 
     def procedure(self) -> MigrationProcedure:
@@ -69,10 +70,7 @@ class MicroK8s(MicroK8sSettings, Distribution):
             store="Dqlite",
             source=self._socket,
             hosts=list(roles),
-            stop=[
-                "snap list microk8s | grep -w held || snap refresh --hold=24h microk8s",
-                f"snap stop --disable {_API_SERVER}",
-            ],
+            stop=[_HOLD_REFRESHES, f"snap stop --disable {_API_SERVER}"],
             retire=self._retire(),
             certificates=certificates,
             switch=self._switch(certificates),
@@ -89,7 +87,7 @@ class MicroK8s(MicroK8sSettings, Distribution):
             afterwards=_HABITS,
         )
         if self._socket.serves_reads():
-            return running
+            return replace(running, is_simple=len(roles) == 1)
         return self._from_files(running, [host for host, role in roles.items() if role != _SPARE])
 
     def old_store(self) -> StoreLocation | None:
@@ -109,6 +107,14 @@ class MicroK8s(MicroK8sSettings, Distribution):
             f"Dqlite {state}, and `microk8s dbctl backup` then saves the abandoned store. Keep it"
             " off:",
             self._retire(),
+        )
+
+    def move_commands(self) -> MoveCommands:
+        args = self.api_server_args
+        return MoveCommands(
+            pause=[_HOLD_REFRESHES, f"snap stop {_API_SERVER}"],
+            resume=[f"snap start {_API_SERVER}"],
+            switch_back=[shell("mv", "-T", original(args), args), shell("sync", args.parent)],
         )
 
     def lost_cluster_lock(self) -> bool:
@@ -138,12 +144,14 @@ class MicroK8s(MicroK8sSettings, Distribution):
         """`microk8s start` enables every service, but the lock makes this one exit."""
         backend, kept = self._backend, shell(original(self._backend))
         return [
-            f"touch {shell(self._lock)}",
             f"snap stop --disable {_DQLITE}",
             f"test -e {kept} ||\n  mv -T {shell(backend)}{{,.before-kvshim}}",
             # Even without Dqlite, kubelite writes here, and `microk8s status` reads this file.
             f"mkdir -p -m 0770 {shell(backend)}",
             f"cp -p {shell(backend)}{{.before-kvshim,}}/info.yaml || true",
+            # Last, since it says that nothing is left to do.
+            f"sync -f {shell(backend)}",
+            f"touch {shell(self._lock)}",
         ]
 
     def _switch(self, certificates: Path) -> list[str]:
@@ -157,11 +165,13 @@ class MicroK8s(MicroK8sSettings, Distribution):
         files = (certificates / name for name in ("ca.crt", "client.crt", "client.key"))
         values = zip(ETCD_FLAGS, (ENDPOINT, *files), strict=True)
         flags = [f"--{name}={shell(value)}" for name, value in values]
-        args = shell(self.api_server_args)
+        args, draft = shell(self.api_server_args), shell(draft_of(self.api_server_args))
         return [
-            keep_copy(self.api_server_args),
-            f"sed -i -E '/^\\s*{names}/d' \\\n  {args}",
-            write_lines(["", *flags], f">> {args}"),
+            f"! grep -q '^[^#]*kine.sock' {args} ||\n  cp -p {args}{{,.before-kvshim}}",
+            f"cp -p {args}{{,.new}}",
+            f"sed -i -E '/^\\s*{names}/d' \\\n  {draft}",
+            write_lines(["", *flags], f">> {draft}"),
+            *commit_draft(self.api_server_args),
         ]
 
     def _from_files(

@@ -71,6 +71,11 @@ class StoreEndpoint:
             answer = server.get(key.encode())
         return answer.header.cluster_id, bool(answer.kvs)
 
+    def has_key_after(self, revision: int) -> bool:
+        """Was any present key written later? Linearizable. Raises `SourceError`."""
+        with EtcdSource.connected(self.url, self.credentials) as server:
+            return bool(server.first_key_after(revision).kvs)
+
     def serves_reads(self) -> bool:
         try:
             self.get("/registry/health")

@@ -8,11 +8,13 @@ from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
 from kvshim.cli.cluster.setup.joining import check_before_joining, has_been_member
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.cluster.setup.target import SetupTarget
+from kvshim.host.service_settings import config_of
 from kvshim.host.state import HostState
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
 from kvshim.store.backend.member_file import Began
 from tests.host.made_up import CONFIG, MadeUpHost
+from tests.support.distributions import SNAP, microk8s_files
 from tests.support.messages import pattern, wording
 
 OTHER_STORE, NO_NEW_CLUSTER = wording("setup.other_store"), wording("setup.no_new_cluster")
@@ -154,3 +156,19 @@ def test_settings_for_kubeadm_allow_a_second_machine(machine):
     machine.kind = "kubeadm"
     lines = SetupTarget(machine.read()).install_lines(machine.config, is_empty=True)
     assert any(line.startswith("  controlPlaneEndpoint: ") for line in lines)
+
+
+def test_microk8s_joins_beside_its_own_dqlite_unless_others_share_that(machine):
+    machine.kind, token = "microk8s", token_for(machine, is_own=True)
+    machine.write(microk8s_files())
+    check_before_joining(machine.config, token, VOTER, replaces=False)
+
+    machine.write({f"{SNAP}/var/lock/no-cert-reissue": ""})
+    with pytest.raises(KvshimError, match=pattern(OTHER_STORE)):
+        check_before_joining(machine.config, token, VOTER, replaces=False)
+
+
+def test_member_that_listens_on_loopback_with_tls_advertises_that():
+    url = "https://127.0.0.1:2379"
+    config = config_of(["--setup-for=k3s", "--client-tls", f"--listen-client-urls={url}"])
+    assert list(map(str, config.advertise_client_urls)) == [url]

@@ -153,7 +153,7 @@ def test_check_notices_a_leave_that_emptied_dqlite(site, monkeypatch):
         return dict(check_migration(found, site.node.data, no_progress))["nodes"].mark
 
     no_nodes = subprocess.CompletedProcess([], 0, '{"items": []}')
-    monkeypatch.setattr("kvshim.migration.check._run", lambda *_command: no_nodes)
+    monkeypatch.setattr("kvshim.migration.check.run_program", lambda *_command: no_nodes)
     write_member(site.root / SNAP / "var/kubernetes/backend", history(3))
     site.install("microk8s")
     assert mark() == "SKIPPED"

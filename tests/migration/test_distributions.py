@@ -16,10 +16,11 @@ import yaml
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import no_progress
 from kvshim.host.units import read_unit
-from kvshim.migration import k3s, plan
+from kvshim.migration import k3s, preflight
 from kvshim.migration.detection import find_distribution
 from kvshim.migration.distribution import ENDPOINT, Distribution
 from kvshim.migration.sources import StoreEndpoint, StoreFiles
+from kvshim.migration.way_back import way_back
 from tests.migration.made_up import ARGS, K0S, K3S, installed
 from tests.support.distributions import (
     K0S_CONFIG,
@@ -155,7 +156,7 @@ def test_k0s_metrics_scraper_gets_kvshims_certificate_until_the_way_back(tmp_pat
     files = k0s_files("--single", "--enable-metrics-scraper=true")
     files |= {"var/lib/k0s/pki/kvshim/client.key": "ours"} | ({key: earlier} if earlier else {})
     found = installed(tmp_path, files)
-    last_step = plan._way_back(found, replace(found.procedure(), landmark=None, start=[]))[-1]
+    last_step = way_back(found, replace(found.procedure(), landmark=None, start=[]), tmp_path)[-1]
 
     switched(tmp_path, files)
     assert (tmp_path / key).read_text() == "ours"
@@ -202,7 +203,7 @@ def test_servers_without_masterleases_are_found_by_name(tmp_path):
     found = installed(tmp_path, k0s_files() | {K0S: yaml.dump({"spec": spec})})
     procedure = replace(found.procedure(), source=StoreFiles(file))
 
-    assert plan.try_import(found, procedure, no_progress).hosts == names
+    assert preflight.try_import(found, procedure, no_progress).hosts == names
 
 
 REFUSED = {

@@ -23,7 +23,7 @@ from kvshim.cli.admin_options import (
     node_at,
 )
 from kvshim.cli.cluster.replaced_clusters import replacing_options
-from kvshim.cli.distributions import added_node_lines
+from kvshim.cli.distributions import added_node_lines, microk8s_join
 from kvshim.cli.output import say
 from kvshim.cluster.membership.joined import JOINED_NAME
 from kvshim.config.backup_url import CLOUD_FILES
@@ -83,7 +83,14 @@ def run(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
     by_setup = " --setup-for=" in answer.command and " --install-service" in answer.command
     options = replacing_options(data_dir) if by_setup and not (renew or replace) else []
     command = " ".join([answer.command, *options])
-    say(service.as_root(command) if by_setup else command)
+    command = service.as_root(command) if by_setup else command
+    is_new_at_terminal = by_setup and sys.stdout.isatty() and not (renew or replace or options)
+    host = answer.address.rpartition(":")[0]
+    if is_new_at_terminal and (join := microk8s_join(data_dir, host)):
+        say(f"{command} && {service.as_root(join)}")
+        _hint("This abandons the cluster that MicroK8s has on that machine, with all its objects.")
+    else:
+        say(command)
     minutes = max(1, round((answer.expires_ms / 1000 - time.time()) / 60))
     where = "on that member, with its --data-dir" if renew else "on the node to add"
     if replace:
@@ -113,7 +120,7 @@ def run(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
             f"{answer.address} is reachable only from this machine: to join other machines,"
             " restart this node with a peer URL that they can reach."
         )
-    _warn_of_local_name(data_dir, answer.address.rpartition(":")[0])
+    _warn_of_local_name(data_dir, host)
 
 
 def _needed_first(command: str, *, by_setup: bool) -> Iterator[str]:

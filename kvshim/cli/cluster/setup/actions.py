@@ -19,10 +19,13 @@ class SetupAction(Enum):
     """Install the service for the data, with addresses and TLS for its clients."""
     CHANGE = auto()
     """Fetch what this member has missed, and then change what is given."""
+    MOVE = auto()
+    """Move a single server's cluster in, if the user agrees (ADR 0076). Refuse any other."""
     JOIN = auto()
     JOIN_IF_OWN_DATA = auto()
     """Refuse a clone and another cluster's data, or else continue an earlier join."""
     REFUSE_OTHER_STORE = auto()
+    """Neither this nor the next refuses the join of a MicroK8s that runs alone."""
     REFUSE_BYPASSED = auto()
     """A join first refuses data that is not this member's."""
 
@@ -35,7 +38,7 @@ class Actions(NamedTuple):
 ACTIONS: Final = {
     HostState.FRESH: Actions(SetupAction.FOUND, SetupAction.JOIN),
     HostState.DATA_LOST: Actions(SetupAction.FOUND_IF_TOLD, SetupAction.JOIN),
-    HostState.OTHER_STORE: Actions(SetupAction.REFUSE_OTHER_STORE, SetupAction.REFUSE_OTHER_STORE),
+    HostState.OTHER_STORE: Actions(SetupAction.MOVE, SetupAction.REFUSE_OTHER_STORE),
     HostState.UNSERVED: Actions(SetupAction.COMPLETE, SetupAction.JOIN_IF_OWN_DATA),
     HostState.NODE: Actions(SetupAction.CHANGE, SetupAction.JOIN_IF_OWN_DATA),
     HostState.BYPASSED: Actions(SetupAction.REFUSE_BYPASSED, SetupAction.REFUSE_BYPASSED),

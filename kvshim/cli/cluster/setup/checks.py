@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -90,10 +90,15 @@ def failures(config: Config, status: NodeStatus, client: StoreEndpoint | None) -
             )
 
 
-def verdict(config: Config, *, has_failed: bool, awaits_others: bool) -> int:
-    """Print the line of `kvshim status --check`, and return the exit code."""
+def verdict(
+    config: Config, expected: Collection[StatusCode], *, has_failed: bool, awaits_others: bool
+) -> int:
+    """Print the line of `kvshim status --check`, and return the exit code.
+
+    The printed next step ends the machine's `expected` warnings, so they are left out.
+    """
     patience = 0.0 if has_failed or awaits_others else SETTLE_SECONDS_MAX
-    status = with_host_causes(_wait(config, _has_settled, patience), config.data_dir)
+    status = with_host_causes(_wait(config, _has_settled, patience), config.data_dir, expected)
     if any(cause.code in _UNTIL_ALL_HAVE_FETCHED for cause in status.health.causes):
         say("Note: this warning ends once every member has fetched the change.")
     if has_failed and status.health.healthy:

@@ -247,15 +247,20 @@ def require_share(folder: Path) -> None:
 
 def holds_backups(url: str) -> bool:
     """Has any cluster sent backups there? Raises `DestinationError`."""
+    return bool(clusters_with_backups(url))
 
-    async def in_bucket() -> bool:
-        return bool(await clusters(await open_to_read(url)))
+
+def clusters_with_backups(url: str) -> set[int]:
+    """Raises `DestinationError`."""
+
+    async def in_bucket() -> set[int]:
+        return set(await clusters(await open_to_read(url)))
 
     if (folder := folder_of(url)) is None:
         return run_cancellable(in_bucket())
     with os_errors_as(DestinationError, f"cannot read {folder}"):
         if not is_dir(folder):
-            return False
+            return set()
         try:
             names = os.listdir(folder)
         except PermissionError:  # NFS may treat root as nobody
@@ -264,4 +269,4 @@ def holds_backups(url: str) -> bool:
                 names = os.listdir(folder)
             finally:
                 os.seteuid(0)
-    return any(cluster_named(name) is not None for name in names)
+    return {cluster for cluster in map(cluster_named, names) if cluster is not None}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import platform
+import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -15,8 +16,14 @@ from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError, FilePath, run_command
 from kvshim.cli.cluster.setup import ordering, refusals
 from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
-from kvshim.cli.cluster.setup.choices import Choices, asks_questions, holds_backups
+from kvshim.cli.cluster.setup.choices import (
+    Choices,
+    asks_questions,
+    clusters_with_backups,
+    holds_backups,
+)
 from kvshim.cli.cluster.setup.completion import complete, complete_fetch, described, say_fetched
+from kvshim.cli.cluster.setup.moving import SetupMove
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.cluster.setup.target import detected
 from kvshim.cli.output import outliving_reader, say
@@ -27,7 +34,8 @@ from kvshim.config.flag_tables import names_with
 from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, RETENTION_FLAGS
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.host import service_settings
-from kvshim.host.state import STATE_FLAG, Host
+from kvshim.host.state import STATE_FLAG, Host, HostState
+from kvshim.migration.move import flags_for_import, own_clusters
 from kvshim.pki.files import Pki
 
 CLIENT_SETTINGS: Final = {"client-tls": "true", "listen-client-urls": "https://0.0.0.0:2379"}
@@ -81,6 +89,12 @@ def run(arguments: Sequence[str]) -> int:
     is_flag=True,
     help="Start an empty cluster, although this machine or the destination has had another.",
 )
+@click.option(
+    "--move",
+    "moves",
+    is_flag=True,
+    help="Move the cluster of one K3s server on SQLite, or of one MicroK8s node, without asking.",
+)
 @click.option("--dry-run", is_flag=True, help="Show the files that would be written.")
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED)
 def _setup(
@@ -89,6 +103,7 @@ def _setup(
     member: str | None,
     overwrite: bool,
     new_cluster: bool,
+    moves: bool,
     dry_run: bool,
     no_backups: bool,
     no_encryption: bool,
@@ -102,21 +117,22 @@ def _setup(
     terminal, it asks where backups and messages go. Run it again to change something; it also takes
     the node's flags. Needs root.
 
+    If one K3s server or one MicroK8s node already runs here, it offers to move that cluster to
+    kvshim, which is experimental. After an interruption, run the same command again.
+
     It ends with a backup, a test message and the line of `kvshim status --check`, and exits as that
     does. To add machines, run `kvshim add-node`.
     """
     named = [f"--{name.replace('_', '-')}={v}" for name, v in settings.items() if v is not None]
     given = service_settings.settings_in(as_flags([*flags, *named], os.environ))
     chooses = no_backups or no_encryption or new_key or credentials_file or new_cluster
-    if member and (chooses or given.keys() & FETCHED_FLAGS):
-        raise CommandUsageError("--from takes that member's settings, so pass no others with it")
-    if no_backups and given.get("backup-to"):
-        raise CommandUsageError("--no-backups and --backup-to cannot be used together")
-    if overwrite and not member:
-        raise CommandUsageError("--overwrite needs --from")
+    _refuse_contradictions(
+        given, member, chooses=bool(chooses), no_backups=no_backups, overwrite=overwrite
+    )
     plan = _plan(given)
     host = Host.read(plan.config, plan.saved)
-    action = _action(plan, host, new_cluster=new_cluster, fetches=bool(member))
+    may_move = (moves or dry_run or sys.stdin.isatty()) and not (new_cluster or member)
+    action = _action(plan, host, new_cluster=new_cluster, fetches=bool(member), may_move=may_move)
     if action is SetupAction.CHANGE and not member:
         others = ordering.other_members(plan)
         if missed := ordering.missed_changes(plan.saved, others):
@@ -132,6 +148,7 @@ def _setup(
         elif conflict := ordering.changed_apart(plan, others):
             say(f"Warning: {conflict}")
     _choose_clients(plan, host, has_served=action is SetupAction.CHANGE)
+    move = None if member else _move(plan, host, action, asks=not (moves or dry_run))
     if member:
         ordering.fetch_into(plan, member, overwrites=overwrite)
         say_fetched(member, plan, dry_run=dry_run)
@@ -143,27 +160,65 @@ def _setup(
         url = plan.settings.get("backup-to")
         if action is SetupAction.FOUND and not new_cluster and url and holds_backups(url):
             raise refusals.no_new_cluster(host, plan.settings, plan.saved)
+        if url and host.begins_cluster and (move or host.is_switched_to_import):
+            _refuse_other_backups(url, host)
         choices.choose_key()
         choices.choose_recipients()
         ordering.count_change(plan, given.keys() & RETENTION_FLAGS)
     if host.begins_cluster:
         plan.settings.setdefault("name", platform.node() or plan.config.name)
     state = plan.config.initial_cluster_state.without_founding
-    plan.settings[STATE_FLAG] = (state if host.has_data else ClusterState.NEW).value
+    plan.settings[STATE_FLAG] = (state if host.has_data or move else ClusterState.NEW).value
     if dry_run:
         files = [f"  {line}" for line in described(plan, host)]
         say("Without --dry-run, this would write:" if files else "Nothing would change.", *files)
         return 0
-    return complete(plan, host, has_fetched=bool(member))
+    if move is None:
+        return complete(plan, host, has_fetched=bool(member))
+    with move.switched():
+        return complete(plan, Host.read(plan.config, plan.saved), has_fetched=False, move=move)
 
 
-def _action(plan: SetupPlan, host: Host, *, new_cluster: bool, fetches: bool) -> SetupAction:
+def _refuse_contradictions(
+    given: Mapping[str, str],
+    member: str | None,
+    *,
+    chooses: bool,
+    no_backups: bool,
+    overwrite: bool,
+) -> None:
+    if member and (chooses or given.keys() & FETCHED_FLAGS):
+        raise CommandUsageError("--from takes that member's settings, so pass no others with it")
+    if no_backups and given.get("backup-to"):
+        raise CommandUsageError("--no-backups and --backup-to cannot be used together")
+    if overwrite and not member:
+        raise CommandUsageError("--overwrite needs --from")
+
+
+def _move(plan: SetupPlan, host: Host, action: SetupAction, *, asks: bool) -> SetupMove | None:
+    """The move to begin or to finish. Raises `KvshimError` for a refusal."""
+    if action is SetupAction.MOVE:
+        return SetupMove.offered(plan, host, asks=asks)
+    if host.is_switched_to_import and host.state is HostState.UNSERVED:
+        plan.settings = flags_for_import(host.data_dir) | plan.settings
+    is_by_setup = host.is_switched_to_import or "setup-for" in plan.saved
+    return SetupMove.unfinished(host) if is_by_setup else None
+
+
+def _refuse_other_backups(url: str, host: Host) -> None:
+    if clusters_with_backups(url) - own_clusters(host.data_dir):
+        raise refusals.used_destination(url)
+
+
+def _action(
+    plan: SetupPlan, host: Host, *, new_cluster: bool, fetches: bool, may_move: bool = False
+) -> SetupAction:
     """What to do on this machine. Raises `KvshimError` for a refusal."""
     action = ACTIONS[host.state].setup
     if new_cluster and host.has_data:
         raise refusals.holds_cluster(host)
-    if action is SetupAction.REFUSE_OTHER_STORE:
-        raise refusals.other_store(host)
+    if action is SetupAction.MOVE and not (may_move and host.kubernetes.has_run):
+        raise refusals.other_store(host, names_move=not (new_cluster or fetches))
     if action is SetupAction.REFUSE_BYPASSED:
         raise refusals.bypassed(host)
     if fetches and not Pki.of(host.data_dir).exists():
@@ -189,7 +244,7 @@ def _plan(given: Mapping[str, str]) -> SetupPlan:
             "a front end cannot use `kvshim setup`: run `kvshim install-service`"
         )
     plan = SetupPlan(saved, {**saved, **given})
-    if plan.config.setup_for is SetupFor.NONE:
+    if (plan.settings.get("setup-for") or "none").lower() == SetupFor.NONE.value:
         if (found := detected()) is SetupFor.NONE:
             raise CommandUsageError(
                 "name the distribution: pass --for k3s, --for k0s or --for kubeadm"

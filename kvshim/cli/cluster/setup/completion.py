@@ -8,12 +8,15 @@ from typing import Final
 
 from kvshim.admin.calls import BACKUP_SETTINGS, Empty
 from kvshim.admin.status import NodeStatus
+from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import printed
 from kvshim.base.text import duration_flag
 from kvshim.cli import after_stop, node_units
 from kvshim.cli.admin_options import node_at
 from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cluster.replaced_clusters import awaited_clusters
-from kvshim.cli.cluster.setup import certificate, checks
+from kvshim.cli.cluster.setup import certificate, checks, refusals
+from kvshim.cli.cluster.setup.moving import SetupMove
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.cluster.setup.target import SetupTarget, local_endpoint
 from kvshim.cli.output import say
@@ -42,16 +45,22 @@ def described(plan: SetupPlan, host: Host) -> Iterator[str]:
     yield from after_stop.described(config.setup_for)
     if _needs_certificate(config, target):
         yield from map(str, target.files)
-    if file := target.settings_file(config):
+    if host.state is HostState.OTHER_STORE:
+        yield f"{host.data_dir}, with the imported data"
+        yield f"{host.kubernetes.name}'s settings, so that they name kvshim"
+    elif file := target.settings_file(config):
         yield f"{file[0]}, with:"
         yield from (f"  {line}" for line in file[1].splitlines())
     yield from target.notes()
 
 
-def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
+def complete(
+    plan: SetupPlan, host: Host, *, has_fetched: bool, move: SetupMove | None = None
+) -> int:
     """Carry out the plan, and return the exit code. Raises `KvshimError`."""
     config, target, was_node = plan.config, SetupTarget(host), host.state is HostState.NODE
     needs_certificate = _needs_certificate(config, target)
+    follows_plan = move is None and target.has_run and host.kubernetes.awaits_certificate
     plan.carry_out()
     after_stop.install(config.setup_for)
     status = checks.wait_for_data(config)
@@ -59,6 +68,8 @@ def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
         certificate.issue(target.files, config.data_dir, _voters(status))
         say(f"Issued the API server's certificate in {target.files.certificate.parent}.")
     target.write_settings(config)
+    if move is not None:
+        move.start_api_server()
     is_restored = exists(node_units.UNFINISHED)
     failures = list(_finish_restore(target, status)) if is_restored else []
     if "listen-client-urls" in plan.changed:
@@ -69,6 +80,8 @@ def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
     if was_node and (retention := list(_retention_lines(plan))):
         say(*retention)
     failures += checks.failures(config, status, client)
+    if move is not None:
+        failures += move.failures(config)
     problems = [f"Problem: {each}" for each in failures]
 
     for_others = [] if has_fetched else list(_fetch_lines(plan, status))
@@ -82,17 +95,23 @@ def complete(plan: SetupPlan, host: Host, *, has_fetched: bool) -> int:
                 f"For an empty cluster instead, `{as_root('kvshim setup --new-cluster')}` prints"
                 " the steps."
             )
-    elif target.has_run and needs_certificate and not is_restored:
-        next_steps += target.restart_lines("so that it uses the new certificate")
-    elif target.has_run and not is_restored:
-        next_steps += target.start_lines()
+    elif host.awaits_microk8s_join:
+        next_steps.append("Next, MicroK8s must join. Unless that is part of the pasted line:")
+        next_steps += printed(refusals.MICROK8S_JOIN)
+    elif target.has_run and not is_restored and move is None:
+        next_steps += target.connect_lines(
+            has_new_certificate=needs_certificate, follows_plan=follows_plan
+        )
     if is_restored:
         next_steps += _restored_lines(target, config)
-    to_keep = [] if has_fetched else list(_keep_lines(plan, target))
+    to_keep = [] if has_fetched else list(_keep_lines(plan, target, is_move=bool(move)))
     for lines in filter(None, (to_keep, next_steps, for_others, problems)):
         say("", *lines)
     say("")
-    return checks.verdict(config, has_failed=bool(problems), awaits_others=bool(for_others))
+    expected = [StatusCode.OWN_STORE] * host.awaits_microk8s_join
+    return checks.verdict(
+        config, expected, has_failed=bool(problems), awaits_others=bool(for_others)
+    )
 
 
 def say_fetched(address: str, plan: SetupPlan, *, dry_run: bool = False) -> None:
@@ -174,9 +193,9 @@ def _retention_lines(plan: SetupPlan) -> Iterator[str]:
             yield "A shorter one takes effect once every member has fetched it."
 
 
-def _keep_lines(plan: SetupPlan, target: SetupTarget) -> Iterator[str]:
+def _keep_lines(plan: SetupPlan, target: SetupTarget, *, is_move: bool) -> Iterator[str]:
     backup = plan.config.backup
-    is_news = "backup-to" in plan.changed or MANAGED_FILES[KEY_FLAG] in plan.files
+    is_news = is_move or "backup-to" in plan.changed or MANAGED_FILES[KEY_FLAG] in plan.files
     if backup is None or (target.has_run and not is_news):
         return
     yield "To restore on new machines, keep these somewhere else:"

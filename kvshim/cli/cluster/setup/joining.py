@@ -35,9 +35,9 @@ def check_before_joining(config: Config, token: JoinToken, address: str, *, repl
     action = ACTIONS[host.state].join
     if action in (SetupAction.JOIN_IF_OWN_DATA, SetupAction.REFUSE_BYPASSED) and not replaces:
         _refuse_foreign_data(host, token, address)
-    if action is SetupAction.REFUSE_OTHER_STORE:
+    if action is SetupAction.REFUSE_OTHER_STORE and not host.awaits_microk8s_join:
         raise refusals.other_store(host)
-    if action is SetupAction.REFUSE_BYPASSED:
+    if action is SetupAction.REFUSE_BYPASSED and not host.awaits_microk8s_join:
         raise refusals.bypassed(host)
     if config.backup is None or (folder := folder_of(config.backup.url)) is None:
         return

@@ -14,6 +14,7 @@ from kvshim.base.advice import Step, under
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError
+from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cluster.setup.fetching import peer_addresses
 from kvshim.config import SetupFor
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR, SERVICE_DATA_DIR, VARIABLES
@@ -21,13 +22,22 @@ from kvshim.config.settings_version import VERSION_FILE
 from kvshim.host.distribution import UsedStore
 from kvshim.host.service_settings import is_installed
 from kvshim.host.state import STATE_FLAG, Host, HostState
+from kvshim.store.backend.member_file import Began
 from raft.paths import exists
 
 _REPEAT: Final = Step("repeat this command")
+MICROK8S_JOIN: Final = (
+    Step("run `microk8s add-node` on a control plane node"),
+    Step("run the printed `microk8s join` here", loses="this machine's own cluster"),
+)
+_SINGLE: Final = {
+    SetupFor.K3S: "a single server on SQLite",
+    SetupFor.MICROK8S: "the only control plane node",
+}
 
 
-def other_store(host: Host) -> KvshimError:
-    """For `HostState.OTHER_STORE`."""
+def other_store(host: Host, *, names_move: bool = False) -> KvshimError:
+    """For `HostState.OTHER_STORE`. `names_move`: the command could have moved it with a yes."""
     found = host.kubernetes
     if not found.has_run and not found.has_store_files and found.files:
         files = ", ".join(map(str, found.files))
@@ -35,6 +45,13 @@ def other_store(host: Host) -> KvshimError:
             f"{found.name}'s settings name another store, so nothing was changed"
         ).with_advice([Step(f"remove that store from {files}"), _REPEAT])
     steps = [Step("print the steps that move its data to kvshim", "kvshim migrate plan")]
+    if names_move and found.kind in _SINGLE:
+        move = "repeat this command at a terminal, or with --move"
+        steps = [
+            Step(move, condition=f"if this is {_SINGLE[found.kind]}"),
+            *under("otherwise", steps),
+        ]
+    steps += found.saved_plan_steps
     if found.kind is SetupFor.K3S:
         again = Step("repeat this command, and then install K3s")
         steps += under("if you have only just installed K3s", [*_reset(host), again])
@@ -44,6 +61,8 @@ def other_store(host: Host) -> KvshimError:
 def bypassed(host: Host) -> KvshimError:
     """For `HostState.BYPASSED`: the operator chooses between two clusters."""
     found = host.kubernetes
+    if host.awaits_microk8s_join and host.began is Began.JOINED:
+        return _keeps_data_elsewhere(host).with_advice(MICROK8S_JOIN)
     if found.store is not UsedStore.OWN or found.kind is SetupFor.MICROK8S:
         return other_store(host)
     install = Step(f"install {found.name} as that command says, with the old {found.identity}")
@@ -82,6 +101,7 @@ def no_new_cluster(
     ]
     afresh = [*_reset(host), Step("repeat this command with --new-cluster")]
     steps = [
+        *(host.kubernetes.saved_plan_steps if host.kubernetes.awaits_certificate else ()),
         *under("if other members still run", join),
         Step("restore it", restore, condition="if the whole cluster is lost"),
         *under("if you want an empty cluster", afresh),
@@ -91,6 +111,18 @@ def no_new_cluster(
     return KvshimError(
         f"{reason}, but {host.data_dir} has no data, so no new cluster was started"
     ).with_advice(steps)
+
+
+def used_destination(url: str) -> KvshimError:
+    """For a move. The distribution may have been installed again, in that cluster's place."""
+    steps = [
+        Step("repeat this command with --backup-to and another folder or path"),
+        Step("see docs/restoring.md", condition="if you want that cluster back instead"),
+    ]
+    if (folder := folder_of(url)) == SERVICE_BACKUP_DIR:
+        aside = [Step("move them aside", _move_aside(folder)), _REPEAT]
+        steps += under("if you no longer need them here", aside)
+    return KvshimError(f"{url} holds backups of another cluster").with_advice(steps)
 
 
 def holds_cluster(host: Host) -> KvshimError:

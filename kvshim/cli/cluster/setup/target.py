@@ -15,10 +15,12 @@ from kvshim.config import Config, SetupFor
 from kvshim.host import distributions
 from kvshim.host.k0s import storage_settings
 from kvshim.host.k3s import K3sSettings, datastore_settings
+from kvshim.host.service_state import systemctl
 from kvshim.host.state import Host
 from kvshim.host.unit_state import unit_state
 from kvshim.migration.api_server import ApiServerCertificate
 from kvshim.pki.client_files import ClientFiles
+from raft.paths import exists
 
 
 def detected() -> SetupFor:
@@ -71,9 +73,15 @@ class SetupTarget:
         else:
             yield f"Restart the API server, {purpose}."
 
-    def start_lines(self) -> Iterator[str]:
-        """For a K3s that was stopped while its member was away."""
-        if self.kind is SetupFor.K3S and unit_state("k3s").is_stopped:
+    def connect_lines(self, *, has_new_certificate: bool, follows_plan: bool) -> Iterator[str]:
+        """For a distribution that has run. It may be stopped for a migration, or for a repair."""
+        found = self._found
+        if follows_plan and systemctl("is-enabled", found.unit).returncode:
+            saved = f" It is saved in {found.plan_file}." * exists(found.plan_file)
+            yield f"Next, continue with the plan, which starts {self.name}.{saved}"
+        elif has_new_certificate:
+            yield from self.restart_lines("so that it uses the new certificate")
+        elif self.kind is SetupFor.K3S and unit_state("k3s").is_stopped:
             yield "K3s is not running. Start it:"
             yield f"  {as_root('systemctl enable --now k3s')}"
 

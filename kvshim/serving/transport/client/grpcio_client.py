@@ -96,6 +96,13 @@ class EtcdSource:
     def get(self, key: bytes) -> rpc_pb2.RangeResponse:
         return self._call("KV/Range", rpc_pb2.RangeRequest(key=key), rpc_pb2.RangeResponse)
 
+    def first_key_after(self, revision: int) -> rpc_pb2.RangeResponse:
+        """One key that was last written after this revision, if there is any."""
+        request = rpc_pb2.RangeRequest(
+            key=b"\0", range_end=b"\0", limit=1, keys_only=True, min_mod_revision=revision + 1
+        )
+        return self._call("KV/Range", request, rpc_pb2.RangeResponse)
+
     def peer_urls(self) -> list[str]:
         """One URL of each member."""
         request = rpc_pb2.MemberListRequest()

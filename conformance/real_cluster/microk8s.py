@@ -1,0 +1,58 @@
+"""Puts MicroK8s's stand-in on a bare machine, with the data and the files of a real Dqlite."""
+
+import json
+import tempfile
+from pathlib import Path
+
+from conformance.distributions.microk8s_stand_in import BACKEND
+from conformance.distributions.stand_ins import CERT, KEY, KUBECONFIG, SNAP
+from conformance.real_cluster.node import Node
+from kvshim.store.exchange.dqlite.snapshot import extract
+from tests.support.distributions import microk8s_files
+from tests.support.dqlite import sample
+
+SCRIPTS = {
+    "/snap/bin/microk8s": """
+        export PATH=/opt/k3s/bin:/snap/bin:$PATH PYTHONPATH=/opt/k3s
+        exec python3 -P -m conformance.distributions.microk8s_stand_in "$@"
+    """,
+    "/usr/bin/snap": """
+        verb=$1; shift
+        case $verb in list | refresh) exit ;; esac
+        case $1 in --*) verb="${1#--} --now"; shift ;; esac
+        exec systemctl $verb "${@/#/snap.}"
+    """,
+}
+UNIT = """[Install]
+WantedBy=multi-user.target
+[Service]
+ExecStart=/snap/bin/microk8s {name}
+Restart=on-failure
+TimeoutStopSec=10
+"""
+
+
+def install_microk8s(node: Node) -> None:
+    """As `snap install microk8s` and `microk8s status --wait-ready`."""
+    node.run(f"mkdir -p {SNAP.parent}/7; ln -s 7 {SNAP}")
+    files = {f"/{path}": text for path, text in microk8s_files().items()}
+    files[f"{SNAP}/credentials/client.config"] = json.dumps(KUBECONFIG)
+    files |= {path: f"#!/bin/bash{script}" for path, script in SCRIPTS.items()}
+    for name in ("kubelite", "k8s-dqlite", "apiserver-kicker"):
+        files[f"/etc/systemd/system/snap.microk8s.daemon-{name}.service"] = UNIT.format(name=name)
+    for path, text in files.items():
+        node.run(f"install -D -m {755 if path in SCRIPTS else 644} /dev/stdin {path}", input=text)
+    with tempfile.TemporaryDirectory() as name:
+        real = sample("killed", Path(name))
+        with (real / "state.db").open("w+b") as database:  # which kine serves
+            extract(real / "snapshot-1-512-3883119", database, lambda _: None)
+        for file in real.iterdir():
+            if file.suffix != ".yaml":
+                node.copy_in(file, str(BACKEND))
+    node.run(f"""
+        for path in {SNAP}/certs/ca {BACKEND}/cluster; do
+            install -D -m 644 {CERT} $path.crt; install -m 600 {KEY} $path.key
+        done
+        /snap/bin/microk8s configure; /snap/bin/microk8s start
+    """)
+    node.wait("/snap/bin/microk8s kubectl get --raw=/readyz")
