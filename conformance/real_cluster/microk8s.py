@@ -1,15 +1,18 @@
 """Puts MicroK8s's stand-in on a bare machine, with the data and the files of a real Dqlite."""
 
 import json
+import sqlite3
 import tempfile
+from contextlib import closing
 from pathlib import Path
 
 from conformance.distributions.microk8s_stand_in import BACKEND
 from conformance.distributions.stand_ins import CERT, KEY, KUBECONFIG, SNAP
 from conformance.real_cluster.node import Node
+from kvshim.store.backend.kine import KineDatabase
 from kvshim.store.exchange.dqlite.snapshot import extract
 from tests.support.distributions import microk8s_files
-from tests.support.dqlite import sample
+from tests.support.dqlite import SCHEMA, sample
 
 SCRIPTS = {
     "/snap/bin/microk8s": """
@@ -44,8 +47,7 @@ def install_microk8s(node: Node) -> None:
         node.run(f"install -D -m {755 if path in SCRIPTS else 644} /dev/stdin {path}", input=text)
     with tempfile.TemporaryDirectory() as name:
         real = sample("killed", Path(name))
-        with (real / "state.db").open("w+b") as database:  # which kine serves
-            extract(real / "snapshot-1-512-3883119", database, lambda _: None)
+        _copy_for_kine(real / "snapshot-1-512-3883119", real / "state.db")
         for file in real.iterdir():
             if file.suffix != ".yaml":
                 node.copy_in(file, str(BACKEND))
@@ -56,3 +58,15 @@ def install_microk8s(node: Node) -> None:
         /snap/bin/microk8s configure; /snap/bin/microk8s start
     """)
     node.wait("/snap/bin/microk8s kubectl get --raw=/readyz")
+
+
+def _copy_for_kine(snapshot: Path, target: Path) -> None:
+    """kine cannot write to the table that k8s-dqlite has made, so its keys go into a new one."""
+    with tempfile.NamedTemporaryFile() as file:
+        extract(snapshot, file, lambda _: None)
+        file.flush()
+        with KineDatabase.open(Path(file.name)) as source:
+            rows = [(x.mod_revision, x.key.decode(), x.lease, x.value) for x in source.rows()]
+    with closing(sqlite3.connect(target)) as database, database:
+        database.executescript(SCHEMA)
+        database.executemany("INSERT INTO kine VALUES (?, ?, 1, 0, 0, 0, ?, ?, NULL)", rows)
