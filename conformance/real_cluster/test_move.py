@@ -78,7 +78,8 @@ def own_store(lab):
 
 
 def move(lab):
-    lab.start_ledger(lab[1].read(LEDGER_KUBECONFIG), servers=API_SERVERS[:3]).wait_for_write()
+    """The ledger uses only this server: a further MicroK8s first serves a cluster of its own."""
+    lab.start_ledger(lab[1].read(LEDGER_KUBECONFIG), servers=API_SERVERS[:1]).wait_for_write()
     with log_in(lab, lab[1]) as shell:
         said = set_up(lab, shell, entries(block("production-move"))[1])
     assert says(said, wording("setup.move_done"))
