@@ -10,7 +10,6 @@ from kvshim.backup.layout.markers import HistoryId
 from kvshim.backup.layout.names import EntryName, TimelineName, cluster_folder
 from kvshim.backup.layout.times import latest_time
 from kvshim.base.json_values import Key
-from raft.core.types import Compacted
 from raft.interface import Index
 from raft.storage.log_reader import LogPart, read_after
 
@@ -51,15 +50,6 @@ class Position:
     def folder(self, cluster_id: int) -> str:
         """The timeline's folder in the destination."""
         return f"{cluster_folder(cluster_id)}{self.timeline}/"
-
-
-def entry_in(log_path: Path, index: int) -> EntryName | None:
-    """Identify an entry; None if the log lacks it. Blocks. Raises `LogError`."""
-    try:
-        part = read_after(log_path, Index(index), Index(index), PART_BYTES)
-    except Compacted:
-        return None
-    return None if part is None else EntryName(index, part.previous_term, part.previous_crc)
 
 
 def read_following(log_path: Path, at: EntryName, last: int) -> LogPart | None:
