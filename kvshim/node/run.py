@@ -110,39 +110,42 @@ def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
 
             return_on_proof(data_dir, config, logger)
 
-        async def stages_on_loop(run: _Run) -> None:
-            current = run.config = follow_moved_log(config, data_dir.path)
-            if current.datastore_endpoint:
-                opened = await run.unless_stopped(_bootstrap_front_end(current, data_dir, logger))
-            else:
-                storage = await run.unless_stopped(open_or_repair(current, data_dir, logger))
-                opened = await run.unless_stopped(found_or_join(storage, current, logger))
-            parts = build(current, opened, logger, run.fail)
-            async with run.closing(parts) as edge:
-                edge.bind()
-                parts.peers.bind()
-                await _start_log(parts)
-                # Applying the log may take long or fail, and a signal may come before it ends.
-                repairs = parts.integrity.corruption_handler.starting_jobs()
-                await run.work([_caught_up(parts), *repairs])
-                if run.must_stop:
-                    return
-                await _publish_first(parts)
-                if parts.removal.learned:
-                    await parts.removal.run()
-                elif not parts.move.has_moved:
-                    await run.work([parts.backups.before_serving()])
-                    if not run.must_stop:
-                        await run.serve(parts, edge)
-
+        stages = partial(_stages, config, data_dir, logger)
         with counted_run(data_dir.path, logger):
             continues = True
             while continues:
                 run = _Run(config, data_dir, log, on_ready, shutdown)
                 with _runner(shutdown) as runner:
-                    continues = runner.run(run.supervise(stages_on_loop))
+                    continues = runner.run(run.supervise(stages))
                 gc.unfreeze()
     return 0
+
+
+async def _stages(config: Config, data_dir: DataDir, logger: Logger, run: _Run) -> None:
+    """The part of a start that needs the event loop: open the data, catch up, and serve."""
+    current = run.config = follow_moved_log(config, data_dir.path)
+    if current.datastore_endpoint:
+        opened = await run.unless_stopped(_bootstrap_front_end(current, data_dir, logger))
+    else:
+        storage = await run.unless_stopped(open_or_repair(current, data_dir, logger))
+        opened = await run.unless_stopped(found_or_join(storage, current, logger))
+    parts = build(current, opened, logger, run.fail)
+    async with run.closing(parts) as edge:
+        edge.bind()
+        parts.peers.bind()
+        await _start_log(parts)
+        # Applying the log may take long or fail, and a signal may come before it ends.
+        repairs = parts.integrity.corruption_handler.starting_jobs()
+        await run.work([_caught_up(parts), *repairs])
+        if run.must_stop:
+            return
+        await _publish_first(parts)
+        if parts.removal.learned:
+            await parts.removal.run()
+        elif not parts.move.has_moved:
+            await run.work([parts.backups.before_serving()])
+            if not run.must_stop:
+                await run.serve(parts, edge)
 
 
 def _warn_of_unused_files(data_dir: DataDir, logger: Logger) -> None:
