@@ -347,7 +347,8 @@ def _check_free_space(data_dir: DataDir, generation: int, backups: Path) -> None
     unused_bytes = sum(_size([path, wal_of(path)]) for path in _unused_stores(data_dir, store))
     wanted[there] = wanted.get(there, 0) + store_bytes + log_bytes + unused_bytes
     for path, wanted_bytes in wanted.items():
-        require_space(path, wanted_bytes, instead=", or pass --backup-dir")
+        holds_copy = ", or pass --backup-dir with a folder on another disk" * (path == there)
+        require_space(path, wanted_bytes, instead=holds_copy)
 
 
 def _size(files: Sequence[Path]) -> int:

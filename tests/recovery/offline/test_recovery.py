@@ -448,6 +448,17 @@ def test_recovery_reuses_no_revision(
     assert bool(given & seen_by_clients) is not skips
 
 
+def test_full_disk_is_told_of_backup_dir_only_if_that_would_help(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    make_member(path)
+    monkeypatch.setattr(disk_reserve, "disk_usage", lambda _: DiskUsage(0, 1 << 30))
+    with pytest.raises(KvshimError, match="--backup-dir"):
+        recover(path)
+    with pytest.raises(KvshimError, match=r"free up space$"):
+        recover(path, "--backup-dir", "/proc/another-disk")
+
+
 def test_recovery_does_not_begin_without_disk_space(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
