@@ -12,14 +12,14 @@ from bench import ha_page, page
 from bench.goals import FIGURES, Better
 
 HEADLINES = (  # a figure, its label, its unit, and whether the README has it
-    ("day_gb", "Disk writes a day, with backups", "GB", True),
+    ("day_gb", "Disk writes a day, at ten writes a second", "GB", True),
     ("day_scratch_gb", "Scratch files, if they reach the disk", "GB", False),
-    ("day_cpu_minutes", "CPU time a day, with backups", "min", True),
+    ("day_cpu_minutes", "CPU time a day, with backups", "min", False),
     ("day_requests_rss_mib", "Memory (RSS), 30,000 objects, backups on", "MiB", True),
-    ("day_requests_anonymous_mib", "The part that the kernel cannot drop", "MiB", True),
-    ("day_backup_anonymous_mib", "That part during a full backup", "MiB", True),
+    ("day_requests_anonymous_mib", "Unreclaimable memory, with those objects", "MiB", False),
+    ("day_backup_anonymous_mib", "Unreclaimable memory during their full backup", "MiB", True),
     ("idle_rss_mib", "Memory (RSS) of an empty node", "MiB", True),
-    ("waits_list_ms", "Consistent LIST, 15 a second, beside writes", "ms", True),
+    ("waits_list_ms", "Consistent LIST of ten objects, 15 a second", "ms", True),
     ("waits_apply_seconds", "kubectl apply of 200 new objects", "s", False),
     ("waits_reapply_seconds", "kubectl apply of 200 changed objects", "s", False),
     ("burst_cpu_seconds", "CPU time for 1,200 pods at once, 3 nodes", "s", False),
@@ -85,14 +85,17 @@ def readme(headlines: Sequence[Headline]) -> str:
     """Format the README's table. A figure of another version than the first says so."""
     version = headlines[0].version
     scratch = next(one for one in headlines if one.name == "day_scratch_gb")
-    rows = [[f"[kvshim {version} and etcd 3.7, on 2 cores](docs/performance.md)", *_COLOURS]]
+    rows = [
+        [f"[kvshim {version} and etcd 3.7, on 2 cores](docs/performance.md)", *_COLOURS, "runs"]
+    ]
     for one in headlines:
         if one.in_readme:
             label = one.label if one.version == version else f"{one.label} ({one.version})"
             values = [one.values[who] for who in _COLOURS]
             if one.name == "day_gb":
                 values = [_with_scratch(one.values[who], scratch.values[who]) for who in _COLOURS]
-            rows.append([f"{label} (projected)" if one.name in _PROJECTED else label, *values])
+            label += " (projected)" * (one.name in _PROJECTED)
+            rows.append([label, *values, one.runs])
     return _table(rows)
 
 
