@@ -9,8 +9,10 @@ from pathlib import Path
 from conformance.distributions.microk8s_stand_in import BACKEND
 from conformance.distributions.stand_ins import CERT, KEY, KUBECONFIG, SNAP
 from conformance.real_cluster.node import Node
-from kvshim.store.backend.kine import KineDatabase
-from kvshim.store.exchange.dqlite.snapshot import extract
+from kvshim.base.types import KeyRange
+from kvshim.migration.sources import StoreFiles, scratch_copy
+from kvshim.node.importing.options import ImportChecks, ImportOptions
+from kvshim.store.backend.version_ids import SUB_BITS
 from tests.support.distributions import microk8s_files
 from tests.support.dqlite import SCHEMA, sample
 
@@ -47,7 +49,7 @@ def install_microk8s(node: Node) -> None:
         node.run(f"install -D -m {755 if path in SCRIPTS else 644} /dev/stdin {path}", input=text)
     with tempfile.TemporaryDirectory() as name:
         real = sample("killed", Path(name))
-        _copy_for_kine(real / "snapshot-1-512-3883119", real / "state.db")
+        _copy_for_kine(real)
         for file in real.iterdir():
             if file.suffix != ".yaml":
                 node.copy_in(file, str(BACKEND))
@@ -60,13 +62,13 @@ def install_microk8s(node: Node) -> None:
     node.wait("/snap/bin/microk8s kubectl get --raw=/readyz")
 
 
-def _copy_for_kine(snapshot: Path, target: Path) -> None:
+def _copy_for_kine(backend: Path) -> None:
     """kine cannot write to the table that k8s-dqlite has made, so its keys go into a new one."""
-    with tempfile.NamedTemporaryFile() as file:
-        extract(snapshot, file, lambda _: None)
-        file.flush()
-        with KineDatabase.open(Path(file.name)) as source:
-            rows = [(x.mod_revision, x.key.decode(), x.lease, x.value) for x in source.rows()]
-    with closing(sqlite3.connect(target)) as database, database:
+    with scratch_copy(StoreFiles(backend), ImportOptions(ImportChecks.NONE, 0)) as (store, _):
+        rows, entries = [], store.entries(KeyRange(b"/", b"0"), store.revisions()[1])
+        for key, revision, sub, created, *_ in entries:
+            value = store.value(revision << SUB_BITS | sub)
+            rows.append((revision, key.decode(), created == revision, created, value))
+    with closing(sqlite3.connect(backend / "state.db")) as database, database:
         database.executescript(SCHEMA)
-        database.executemany("INSERT INTO kine VALUES (?, ?, 1, 0, 0, 0, ?, ?, NULL)", rows)
+        database.executemany("INSERT INTO kine VALUES (?, ?, ?, 0, ?, 0, 0, ?, NULL)", rows)

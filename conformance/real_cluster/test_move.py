@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from conformance.distributions.microk8s_stand_in import ARGS
+from conformance.distributions.stand_ins import SNAP
 from conformance.real_cluster import host, production
 from conformance.real_cluster.bare_disk import LEDGER_KUBECONFIG, bare_disk
 from conformance.real_cluster.blocks import block
@@ -13,11 +15,13 @@ from conformance.real_cluster.lab import API_SERVERS, Lab
 from conformance.real_cluster.microk8s import install_microk8s
 from conformance.real_cluster.node import Node
 from conformance.real_cluster.production import KEY_QUESTION, LOCAL, SHARE, log_in, printed
-from conformance.real_cluster.production_steps import entries, join_commands, run, set_up
+from conformance.real_cluster.production_steps import CERTIFIED, entries, join_commands, run, set_up
 from conformance.real_cluster.story import Story
 from tests.support.messages import says, wording
 
 KUBECTL = {"k3s": "k3s kubectl", "microk8s": "/snap/bin/microk8s kubectl"}
+SETTINGS = {"k3s": "/etc/rancher/k3s/config.yaml.d/zz-kvshim.yaml", "microk8s": ARGS}
+CERTIFICATE = {"k3s": CERTIFIED, "microk8s": SNAP / "certs/kvshim/client.crt"}
 COMMANDS_MAX = {"k3s": (3, 12), "microk8s": (4, 14)}
 """For one machine and for three. Those of MicroK8s include its own installation."""
 
@@ -29,12 +33,10 @@ pause() {{
 pause before "$@"; /usr/bin/mv "$@" || exit; pause after "$@"
 """
 BEFORE_COMMIT = ["Stopping", "/var/lib/kvshim/kv-import.db", "before *.new *"]
+RENAMED = "after *.new *"
 AFTER_COMMIT = [
-    "after *.new *",
-    "/var/lib/kvshim/raft.db",
-    "Starting",
-    "Sent ",
-    "before *before-kvshim",
+    *("/etc/kvshim/settings.version", "/var/lib/kvshim/raft.db"),
+    *("Starting", "Sent ", "before *before-kvshim"),
 ]
 """Each is a file that appears, words on the screen, or a pattern for a call of `mv`."""
 
@@ -123,17 +125,20 @@ def reboot(lab):
 
 
 def interrupted_moves(lab):
-    node, command = lab[1], entries(block("production-move"))[1]
+    node, kind, command = lab[1], lab.notes["kind"], entries(block("production-move"))[1]
     node.run("install -m 755 /dev/stdin /usr/local/bin/mv; sync", input=PAUSING_MV)
-    for point in (KEY_QUESTION, *BEFORE_COMMIT, *AFTER_COMMIT):
+    for point in (KEY_QUESTION, *BEFORE_COMMIT, RENAMED, *AFTER_COMMIT):
         said = interrupt(lab, node, command, point)
         assert "Traceback" not in said
-        if point in AFTER_COMMIT and not lab.notes["cuts power"]:
+        is_switched = node.succeeds(f"grep -r 127.0.0.1:2379 {SETTINGS[kind]}")
+        if point != RENAMED:  # a power cut may undo that, until it is synced
+            assert is_switched == (point in AFTER_COMMIT)
+        if is_switched and not lab.notes["cuts power"]:
             assert says(said, wording("setup.move_unfinished"))
-        if point in AFTER_COMMIT[:2]:
+        if is_switched and not node.succeeds(f"ls {CERTIFICATE[kind]}"):
             time.sleep(10)
-            assert not node.succeeds(f"{KUBECTL[lab.notes['kind']]} get --raw=/readyz")
-        elif point != "Starting" or lab.notes["cuts power"]:
+            assert not node.succeeds(f"{KUBECTL[kind]} get --raw=/readyz")
+        elif point not in AFTER_COMMIT[:3] or lab.notes["cuts power"]:
             write(lab, node)
     with log_in(lab, node) as shell:
         assert says(set_up(lab, shell, command), wording("setup.move_done"))
@@ -156,9 +161,10 @@ def interrupt(lab: Lab, node: Node, command: str, point: str) -> str:
             node.run("rm /run/pause")
             return said
         shell.run_until(command, is_there)
+        said = shell.shown
         node.cut_power()
         node.boot()
-        return shell.shown
+        return said
 
 
 def tell(story: Story, kind: str, destination: str, *steps) -> None:
