@@ -178,3 +178,23 @@ def test_local_backups_move_to_a_share_without_new_uids(boot):
     said = run(one, f"{steps_in(said)[0].command} || test $? = 5")  # status warns of the change
     run(two, f"{printed('setup', said)} || test $? = 5")
     assert "encrypted" not in re.search("Sent .*", run(one, "kvshim setup || test $? = 5"))[0]
+
+
+@needs_share
+def test_root_reads_the_backups_on_a_share_that_treats_it_as_nobody(boot):
+    [machine] = boot(1)
+    mount(machine, "")
+    run(machine, TO_SHARE)
+    squashed = "setpriv --bounding-set=-dac_override,-dac_read_search"
+    machine.run(f"{squashed} cat {FOLDER}/kvshim-backups", code=1)
+
+    for mode in (700, 755):  # as `setup` makes it, and as its user may have
+        machine.run(f"chmod {mode} {FOLDER}")
+        for command in (
+            f"backup list {FOLDER}",
+            f"backup verify {FOLDER}",
+            f"history --from {FOLDER}",
+            f"restore --from {FOLDER} --data-dir /root/restored-{mode}",
+        ):
+            run(machine, f"{squashed} kvshim {command}")
+    assert machine.run("find /root/restored-* ! -user root") == ""

@@ -21,7 +21,7 @@ from kvshim.backup.destination.destinations import (
     path_of,
     redacted_url,
 )
-from kvshim.backup.destination.folder import ID_NAME
+from kvshim.backup.destination.folder_owner import ID_NAME, as_owner, owner_instead_of_root
 from kvshim.backup.destination.opening import open_destination, open_to_read
 from kvshim.backup.layout.catalog import clusters
 from kvshim.backup.layout.encryption import Keyring, keys_in
@@ -160,10 +160,13 @@ def folder_of(url: str) -> Path | None:
 
 def holds_backups(folder: Path) -> bool:
     """Was the folder ever used for backups? Raises `KvshimError` if this user may not read it."""
-    refuse_unreadable(folder)
-    if exists(folder / ID_NAME):
-        return True
-    return is_dir(folder) and any(cluster_named(each.name) is not None for each in folder.iterdir())
+    if not owner_instead_of_root(folder):
+        refuse_unreadable(folder)
+    with as_owner(folder):
+        if exists(folder / ID_NAME):
+            return True
+        names = os.listdir(folder) if is_dir(folder) else []
+    return any(cluster_named(name) is not None for name in names)
 
 
 def refuse_backup_file(path: Path) -> None:

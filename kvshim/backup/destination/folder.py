@@ -31,6 +31,8 @@ from kvshim.backup.destination.destinations import (
     ProgressCallback,
     StoredFile,
 )
+from kvshim.backup.destination.folder_owner import ID_NAME as ID_NAME  # noqa: PLC0414
+from kvshim.backup.destination.folder_owner import as_owner
 from kvshim.backup.destination.local_files import created, received, size_of
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout, stop_if_abandoned
 from kvshim.base.files import rename_unsynced, sync
@@ -38,9 +40,6 @@ from kvshim.store.backend.disk_reserve import disk_usage
 from raft.paths import exists, is_dir
 
 _T = TypeVar("_T")
-
-ID_NAME: Final = "kvshim-backups"
-"""Members compare this file's content to learn whether they use the same folder."""
 
 DRAFTS: Final = "unfinished"
 
@@ -109,14 +108,14 @@ class Folder:
         await self._call(lambda: self._write(name, [data], len(data)))
 
     async def put_file(self, name: str, path: Path) -> None:
-        size = await self._call(lambda: size_of(path))
+        size = await self._run(lambda: size_of(path))
 
         def copy() -> None:
-            _remove_old_drafts(self.path / DRAFTS)
-            with path.open("rb") as source:
+            with path.open("rb") as source, self._as_owner():
+                _remove_old_drafts(self.path / DRAFTS)
                 self._write(name, _chunks(source), size)
 
-        await self._call(copy, size)
+        await self._run(copy, size)
 
     async def get(self, name: str) -> bytes:
         def read() -> bytes:
@@ -148,13 +147,15 @@ class Folder:
 
         def copy() -> None:
             done = 0
-            with (self.path / name).open("rb") as source, target as write:
-                for chunk in _chunks(source):
+            with self._as_owner():
+                source = (self.path / name).open("rb")
+            with source, target as write:
+                while chunk := self._next_chunk(source):
                     write(chunk)
                     done += len(chunk)
                     on_progress(done, size)
 
-        await self._call(copy, size)
+        await self._run(copy, size)
 
     async def exists(self, name: str) -> bool:
         def query() -> bool:
@@ -231,6 +232,15 @@ class Folder:
     async def _call(
         self, work: Callable[[], _T], size: int = 0, seconds: float | None = None
     ) -> _T:
+        """For work that touches no file outside the folder."""
+
+        def as_its_owner() -> _T:
+            with self._as_owner():
+                return work()
+
+        return await self._run(as_its_owner, size, seconds)
+
+    async def _run(self, work: Callable[[], _T], size: int = 0, seconds: float | None = None) -> _T:
         if seconds is None:
             seconds = SECONDS_MAX + size / BYTES_PER_SECOND_MIN
         if self._data_dir is not None:
@@ -239,6 +249,15 @@ class Folder:
             return await self._calls.run(work, seconds)
 
     # -- on a thread
+
+    def _as_owner(self) -> AbstractContextManager[None]:
+        """A node keeps its uid, and names the cure instead."""
+        return as_owner(self.path) if self._data_dir is None else nullcontext()
+
+    def _next_chunk(self, source: BinaryIO) -> bytes:
+        """A FUSE share may check each read."""
+        with self._as_owner():
+            return source.read(_CHUNK_BYTES)
 
     def _check_mounted(self) -> None:
         """Raise `DestinationError` if the volume was unmounted, leaving an empty mount point."""

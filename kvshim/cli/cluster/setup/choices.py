@@ -12,6 +12,7 @@ from typing import Final
 from kvshim.admin.calls import BACKUP_SETTINGS, Empty
 from kvshim.backup.destination.access import lacks_owner, owner_steps
 from kvshim.backup.destination.destinations import DestinationError
+from kvshim.backup.destination.folder_owner import as_owner
 from kvshim.backup.destination.opening import open_to_read
 from kvshim.backup.layout.catalog import clusters
 from kvshim.backup.layout.encryption import keys_in, new_backup_key
@@ -258,15 +259,6 @@ def clusters_with_backups(url: str) -> set[int]:
 
     if (folder := folder_of(url)) is None:
         return run_cancellable(in_bucket())
-    with os_errors_as(DestinationError, f"cannot read {folder}"):
-        if not is_dir(folder):
-            return set()
-        try:
-            names = os.listdir(folder)
-        except PermissionError:  # NFS may treat root as nobody
-            os.seteuid(folder.stat().st_uid)
-            try:
-                names = os.listdir(folder)
-            finally:
-                os.seteuid(0)
+    with os_errors_as(DestinationError, f"cannot read {folder}"), as_owner(folder):
+        names = os.listdir(folder) if is_dir(folder) else []
     return {cluster for cluster in map(cluster_named, names) if cluster is not None}
