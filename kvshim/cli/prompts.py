@@ -38,8 +38,9 @@ def name_and_password(user: str | None) -> tuple[str | None, str]:
 
 
 def confirm(action: str = "continue", outcome: str = "nothing was changed") -> None:
-    """Raise `KvshimError` with `outcome`, unless the user agrees to `action`."""
+    """Raise `KvshimError` with `outcome`, unless the user agrees to `action`. "y" asks again."""
     if not sys.stdin.isatty():
         raise KvshimError(f"stdin is not a terminal: pass --yes to confirm; {outcome}")
-    if input(f'Type "yes" to {action}: ').strip() != "yes":
-        raise KvshimError(outcome)
+    while (answer := input(f'Type "yes" to {action}: ').strip()) != "yes":
+        if answer.lower() not in ("y", "yes"):
+            raise KvshimError(outcome)

@@ -216,6 +216,13 @@ def test_answer_no_changes_nothing_and_says_how_to_start_the_others(machine):
     machine.assert_unchanged()
 
 
+def test_answer_y_is_asked_again(machine):
+    machine.become_node()
+    machine.answers = ["y", "YES", "yes"]
+    machine.restore()
+    assert not machine.answers
+
+
 def test_member_that_answers_is_refused_before_the_question(machine, other_member):
     machine.become_node(other_member)
     with pytest.raises(KvshimError, match=pattern(wording("restore.members_run"))) as refusal:
