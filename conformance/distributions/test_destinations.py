@@ -61,18 +61,43 @@ def mount(machine: Machine, options: str) -> None:
     )
 
 
-def test_garage_is_reached_despite_wrong_answers_and_gets_a_new_key(boot):
+def serve_garage(machine: Machine) -> str:
+    """Both keys may use the bucket. Returns the program."""
     garage = conda_program("garage")
-    one, two = boot(2)
-    one.write("/etc/garage.toml", GARAGE)
-    serve(one, f"{garage} server")
-    one.run(f"""
+    machine.write("/etc/garage.toml", GARAGE)
+    serve(machine, f"{garage} server")
+    machine.run(f"""
         garage() {{ {garage} "$@"; }}
         garage layout assign -z one -c 1G $(garage node id -q | cut -c1-16)
         garage layout apply --version 1; garage bucket create backups
         garage key import --yes {KEY_ID} {SECRET}; garage key import --yes {NEW_ID} {NEW_SECRET}
         for key in {KEY_ID} {NEW_ID}; do garage bucket allow --read --write backups --key $key; done
     """)
+    return garage
+
+
+def serve_with_own_ca(machine: Machine) -> None:
+    """Its certificate is /root/ca.crt."""
+    machine.run(
+        "mkdir -p /var/buckets/backups; openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=store"
+        f" -addext subjectAltName=IP:127.0.0.1,IP:{machine.address}"
+        " -addext basicConstraints=CA:FALSE -out ca.crt -keyout key"
+    )
+    options = f"--auth-key={KEY_ID},{SECRET} --addr=0.0.0.0:9000 --cert=ca.crt --key=key"
+    serve(machine, f"{conda_program('rclone')} serve s3 /var/buckets {options}")
+
+
+def leave_backups(machine: Machine, endpoint: str, *variables: str) -> None:
+    """Those of a cluster that has stopped."""
+    keys = f"AWS_ACCESS_KEY_ID={KEY_ID}", f"AWS_SECRET_ACCESS_KEY={SECRET}"
+    machine.write("/root/s3.env", "\n".join((f"AWS_ENDPOINT_URL={endpoint}", *keys, *variables)))
+    run(machine, f"{SETUP} --no-encryption --backup-to {BUCKET} --credentials-file s3.env")
+    machine.run("systemctl stop kvshim")
+
+
+def test_garage_is_reached_despite_wrong_answers_and_gets_a_new_key(boot):
+    one, two = boot(2)
+    garage = serve_garage(one)
     endpoint = f"http://{one.address}:9000"
     first, second = (BUCKET, f"{endpoint}/backups", "", KEY_ID, SECRET), ("", "", "garage", "", "")
     said = run(one, SETUP, *first, *second, "y", "", "")
@@ -88,15 +113,8 @@ def test_garage_is_reached_despite_wrong_answers_and_gets_a_new_key(boot):
 
 
 def test_private_ca_in_the_home_of_root_is_moved_as_advised(boot):
-    rclone = conda_program("rclone")
     [machine] = boot(1)
-    machine.run(
-        "mkdir -p /var/buckets/backups; openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=store"
-        " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
-        " -out ca.crt -keyout key"
-    )
-    options = f"--auth-key={KEY_ID},{SECRET} --addr=127.0.0.1:9000 --cert=ca.crt --key=key"
-    serve(machine, f"{rclone} serve s3 /var/buckets {options}")
+    serve_with_own_ca(machine)
     first = BUCKET, "https://127.0.0.1:9000", "", KEY_ID, SECRET
     said = run(
         machine, f"{SETUP} --no-encryption", *first, "", "", "", "/root/ca.crt", "", "", code=1
@@ -110,6 +128,19 @@ def test_private_ca_in_the_home_of_root_is_moved_as_advised(boot):
     variables += f" AWS_ENDPOINT_URL={first[1]} AWS_ACCESS_KEY_ID={KEY_ID}"
     machine.write("/root/s3.env", f"export {variables} AWS_SECRET_ACCESS_KEY={SECRET}\n")
     run(machine, f"{SETUP} --no-encryption --backup-to {BUCKET} --credentials-file s3.env")
+
+
+def test_restore_asks_again_after_a_wrong_path_and_for_a_private_ca(boot):
+    old, new = boot(2)
+    serve_with_own_ca(old)
+    endpoint, ca = f"https://{old.address}:9000", "/etc/store.crt"
+    for machine in (old, new):
+        machine.write(ca, old.run("cat ca.crt"))
+    leave_backups(old, endpoint, f"AWS_CA_BUNDLE={ca}")
+
+    first = "s3://backups/typo", endpoint, "", KEY_ID, SECRET
+    with_ca, with_path = ("", "", "", ca, "", ""), (BUCKET, *[""] * 5)
+    run(new, "kvshim restore", *first, *with_ca, *with_path, "", "yes", "", "")
 
 
 @needs_share

@@ -17,6 +17,7 @@ from kvshim.host import service_settings
 
 KEY_ID: Final = "AWS_ACCESS_KEY_ID"
 CA_FILE: Final = "AWS_CA_BUNDLE"
+KEEP_OR_CLEAR: Final = 'Press Enter to keep an answer, type "none" to clear it, or Ctrl-C to stop.'
 _SECRET: Final = "AWS_SECRET_ACCESS_KEY"
 _ENDPOINT: Final = "AWS_ENDPOINT_URL"
 
@@ -51,6 +52,11 @@ def ask_for_destination(
         else:
             return service_settings.absolute("backup-to", url)
     return default
+
+
+def with_ca_question(known: Mapping[str, str], failure: KvshimError | None) -> dict[str, str]:
+    """The question about a CA comes only once a server needs it."""
+    return {CA_FILE: "", **known} if CA_FILE in str(failure) else dict(known)
 
 
 def ask_for_s3_credentials(known: Mapping[str, str]) -> dict[str, str]:

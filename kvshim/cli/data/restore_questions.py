@@ -11,11 +11,20 @@ from typing import Final
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.encryption import KeyFileError
 from kvshim.backup.restore.restore_plan import RestorePlan
+from kvshim.backup.restore.restore_selection import BackupNotFound
+from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_text_durably
 from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cancellation import run_cancellable
+from kvshim.cli.cluster.setup.choices import holds_backups
 from kvshim.cli.data.restore_choice import Choice
-from kvshim.cli.destination_questions import KEY_ID, ask_for_destination, ask_for_s3_credentials
+from kvshim.cli.destination_questions import (
+    KEEP_OR_CLEAR,
+    KEY_ID,
+    ask_for_destination,
+    ask_for_s3_credentials,
+    with_ca_question,
+)
 from kvshim.cli.output import say
 from kvshim.cli.slow_destination import require_response
 from kvshim.config.managed_files import credentials_for
@@ -42,10 +51,12 @@ def ask_for_plan(
                 raise
             write_text_durably(scratch / "key", f"{key}\n")
             choice = replace(choice, key_files=[scratch / "key"])
-        except DestinationError as error:
-            say(f"The backups cannot be read: {error}.")
+        except (DestinationError, BackupNotFound) as error:
+            if isinstance(error, BackupNotFound) and holds_backups(url):
+                raise  # only an option can choose another state
+            say(f"The backups cannot be read: {error}.", KEEP_OR_CLEAR)
             url = ask_for_destination(url, _WHERE_FROM)
-            _ask_for_credentials(url, again=True)
+            _ask_for_credentials(url, again=True, failure=error)
 
 
 def ask_for_new_destination(source: str) -> str:
@@ -58,10 +69,10 @@ def ask_for_new_destination(source: str) -> str:
     return url
 
 
-def _ask_for_credentials(url: str, *, again: bool) -> None:
+def _ask_for_credentials(url: str, *, again: bool, failure: KvshimError | None = None) -> None:
     known = credentials_for(url, os.environ)
     if url.startswith("s3://") and (again or KEY_ID not in known):
-        answers = ask_for_s3_credentials(known)
+        answers = ask_for_s3_credentials(with_ca_question(known, failure))
         for name in known:
             del os.environ[name]
         os.environ.update(answers)

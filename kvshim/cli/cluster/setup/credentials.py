@@ -18,7 +18,12 @@ from kvshim.cli import service
 from kvshim.cli.cluster.setup import service_user
 from kvshim.cli.cluster.setup.credentials_file import credentials_in
 from kvshim.cli.cluster.setup.plan import SetupPlan, read_text
-from kvshim.cli.destination_questions import CA_FILE, KEY_ID, ask_for_s3_credentials
+from kvshim.cli.destination_questions import (
+    CA_FILE,
+    KEY_ID,
+    ask_for_s3_credentials,
+    with_ca_question,
+)
 from kvshim.cli.output import say
 from kvshim.config.backup_url import CLOUD_FILES
 from kvshim.config.managed_files import MANAGED_DIR, credentials_for
@@ -58,9 +63,8 @@ class BucketCredentials:
         os.environ.update(new or saved)
 
     def note_failure(self, error: DestinationError) -> None:
-        """The question about a CA comes only once a server needs it."""
-        if self.answers and CA_FILE in str(error):
-            self.answers.setdefault(CA_FILE, "")
+        if self.answers:
+            self.answers = with_ca_question(self.answers, error)
 
 
 def _from_file(file: Path, url: str, saved: Mapping[str, str]) -> dict[str, str]:
