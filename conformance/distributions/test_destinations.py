@@ -143,6 +143,22 @@ def test_restore_asks_again_after_a_wrong_path_and_for_a_private_ca(boot):
     run(new, "kvshim restore", *first, *with_ca, *with_path, "", "yes", "", "")
 
 
+def test_restore_tries_a_new_bucket_first_and_reads_the_old_one_with_its_own_key(boot):
+    old, new = boot(2)
+    garage, endpoint = serve_garage(old), f"http://{old.address}:9000"
+    leave_backups(old, endpoint, "AWS_REGION=garage")
+    old.run(f"""
+        {garage} bucket deny --read --write backups --key {NEW_ID}
+        {garage} bucket create other; {garage} bucket allow --read --write other --key {NEW_ID}
+    """)
+
+    source = BUCKET, endpoint, "garage", KEY_ID, SECRET
+    typo, right = ("s3://othre/k3s", "", "", NEW_ID, NEW_SECRET), ("s3://other/k3s", *[""] * 4)
+    run(new, "kvshim restore", *source, *typo, *right, "yes", "yes", "", "")
+
+    new.run(f"grep -q {NEW_ID} /etc/default/kvshim")
+
+
 @needs_share
 def test_share_that_refuses_chown_needs_no_step_also_at_a_join(boot):
     one, two = boot(2)

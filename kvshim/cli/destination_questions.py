@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from kvshim.backup.destination.object_settings import CLOUDS, endpoint_of, shown_value
+from kvshim.base.advice import printed
 from kvshim.base.errors import KvshimError
 from kvshim.cli.output import say
 from kvshim.config.backup_url import check_backup_url
@@ -52,6 +53,11 @@ def ask_for_destination(
         else:
             return service_settings.absolute("backup-to", url)
     return default
+
+
+def say_failure(error: KvshimError) -> None:
+    """Before the questions are asked again."""
+    say(f"That did not work: {error.finding}", *printed(error.steps), KEEP_OR_CLEAR)
 
 
 def with_ca_question(known: Mapping[str, str], failure: KvshimError | None) -> dict[str, str]:

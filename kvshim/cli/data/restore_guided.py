@@ -32,7 +32,12 @@ from kvshim.cli.data.restore_flags import (
 )
 from kvshim.cli.data.restore_member import make_member, new_member
 from kvshim.cli.data.restore_preview import preview_backups
-from kvshim.cli.data.restore_questions import ask_for_new_destination, ask_for_plan
+from kvshim.cli.data.restore_questions import (
+    ask_for_new_destination,
+    ask_for_plan,
+    check_new_destination,
+    use_credentials,
+)
 from kvshim.cli.data.restore_steps import by_hand_lines, new_cluster_lines, rejoin_lines
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
@@ -205,7 +210,12 @@ def _restore_on_bare_machine(request: GuidedRestore, node: NodeFlags, scratch: P
     say_plan(plan)
     if not choice.is_newest:
         say(_GITOPS)
-    destination = node.config.backup.url if node.config.backup else ask_for_new_destination(source)
+    of_source = dict(os.environ)
+    if node.config.backup:
+        check_new_destination(destination := node.config.backup.url)
+    else:
+        destination = ask_for_new_destination(source)
+    of_destination = dict(os.environ)
     is_watched_later = destination == source and not request.allows_running
     if not is_watched_later and is_sent_to(destination, plan.target.history.cluster_id, say):
         raise RecoverError(
@@ -217,7 +227,9 @@ def _restore_on_bare_machine(request: GuidedRestore, node: NodeFlags, scratch: P
     repeated = replace(request, source=source).command
     say("If this is interrupted, repeat it with:", f"  {service.as_root(repeated)}")
     service.make_parent(node.config.data_dir)
+    use_credentials(source, of_source)
     node, made = _replace(replace(request, choice=choice), source, node, (), ExitStack())
+    use_credentials(destination, of_destination)
     if not node.by_setup:
         say(*by_hand_lines(node, made, starts=False, is_newest=choice.is_newest))
         return 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import getpass
 import os
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -16,19 +17,23 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_text_durably
 from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cancellation import run_cancellable
-from kvshim.cli.cluster.setup.choices import holds_backups
+from kvshim.cli.cluster.setup import service_user
+from kvshim.cli.cluster.setup.choices import holds_backups, prepare_folder, require_share
+from kvshim.cli.cluster.setup.credentials import require_readable_files
 from kvshim.cli.data.restore_choice import Choice
 from kvshim.cli.destination_questions import (
     KEEP_OR_CLEAR,
     KEY_ID,
     ask_for_destination,
     ask_for_s3_credentials,
+    say_failure,
     with_ca_question,
 )
 from kvshim.cli.output import say
 from kvshim.cli.slow_destination import require_response
 from kvshim.config.managed_files import credentials_for
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
+from kvshim.host import service_settings
 
 _WHERE_FROM: Final = "Where are the backups?"
 
@@ -60,19 +65,43 @@ def ask_for_plan(
 
 
 def ask_for_new_destination(source: str) -> str:
-    """A folder may be a copy, as on a USB disk, so only a bucket is offered again."""
+    """Ask until one works. A folder may be a copy, as on a USB disk, so it is not the default."""
     folder = folder_of(source)
     if folder not in (None, SERVICE_BACKUP_DIR):
         say(f"Unless {source} is only a copy, give that folder again.")
     url = ask_for_destination(str(SERVICE_BACKUP_DIR) if folder else source)
     _ask_for_credentials(url, again=url != source and folder is None)
-    return url
+    while True:
+        try:
+            check_new_destination(url)
+        except DestinationError as error:
+            say_failure(error)
+            url = ask_for_destination(url)
+            _ask_for_credentials(url, again=True, failure=error)
+        else:
+            return url
+
+
+def check_new_destination(url: str) -> None:
+    """Raise the `DestinationError` that `setup` would raise after the restore."""
+    folder = folder_of(url)
+    uid = service_user.planned_uid(folder, service_settings.saved_settings())
+    if folder is None:
+        require_readable_files(credentials_for(url, os.environ), uid)
+        holds_backups(url)
+    else:
+        require_share(folder)
+        prepare_folder(folder, uid)
+
+
+def use_credentials(url: str, variables: Mapping[str, str]) -> None:
+    """Give this process those of the variables that concern `url`, in place of its own."""
+    for name in credentials_for(url, os.environ):
+        del os.environ[name]
+    os.environ.update(credentials_for(url, variables))
 
 
 def _ask_for_credentials(url: str, *, again: bool, failure: KvshimError | None = None) -> None:
     known = credentials_for(url, os.environ)
     if url.startswith("s3://") and (again or KEY_ID not in known):
-        answers = ask_for_s3_credentials(with_ca_question(known, failure))
-        for name in known:
-            del os.environ[name]
-        os.environ.update(answers)
+        use_credentials(url, ask_for_s3_credentials(with_ca_question(known, failure)))

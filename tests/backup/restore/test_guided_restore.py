@@ -29,6 +29,7 @@ from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.cluster import join
 from kvshim.cli.cluster.replaced_clusters import replacing_options
 from kvshim.cli.cluster.setup import old_cluster
+from kvshim.cli.cluster.setup.choices import NotMounted
 from kvshim.cli.data import backup, restore, restore_guided
 from kvshim.config import service_variables
 from kvshim.host import distributions, service_settings, service_state, unit_state
@@ -101,12 +102,12 @@ class Machine:
         patch.setattr(second_writer, "WATCH_SECONDS", 0)
         patch.setattr(service_state, "has_systemd", lambda: True)
         patch.setattr(service, "check", lambda _: None)
-        patch.setattr(restore_guided, "os", SimpleNamespace(geteuid=lambda: 0))
         patch.setattr(restore_guided.setup, "run", self._set_up)
         patch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: True))
         patch.setattr("builtins.input", self._answer)
         patch.setattr("getpass.getpass", self._answer)
         patch.setattr(os, "environ", {"PATH": os.environ["PATH"]})
+        patch.setattr(restore_guided, "os", SimpleNamespace(geteuid=lambda: 0, environ=os.environ))
 
     def save(self, **variables):
         variables = {"ETCD_DATA_DIR": self.data_dir, **variables}
@@ -322,6 +323,18 @@ def test_bare_machine_asks_until_it_can_read_the_backups(machine):
     assert not machine.answers
     assert KEY not in output + shlex.join(machine.set_up_with)
     assert {"--backup-to=/var/backups/kvshim", "--setup-for=k3s"} <= set(machine.set_up_with)
+
+
+def test_bare_machine_checks_the_new_destination_before_it_restores(machine):
+    back_up(machine.backups)
+    source, unmounted = ("--from", machine.backups, "--key-file", machine.key), "/mnt/nas/none"
+    with pytest.raises(NotMounted):
+        machine.restore(*source, "--in-place", "--", f"--backup-to={unmounted}")
+    assert not machine.data_dir.exists()
+
+    machine.answers = [unmounted, "none", "yes"]
+    machine.restore(*source)
+    assert "--backup-to=/var/backups/kvshim" in machine.set_up_with
 
 
 def test_bare_machine_asks_the_members_of_the_backup(machine, other_member):

@@ -27,7 +27,7 @@ from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.cluster.setup import service_user
 from kvshim.cli.cluster.setup.credentials import BucketCredentials
 from kvshim.cli.cluster.setup.plan import SetupPlan, read_text
-from kvshim.cli.destination_questions import KEEP_OR_CLEAR, ask, ask_for_destination
+from kvshim.cli.destination_questions import ask, ask_for_destination, say_failure
 from kvshim.cli.output import say
 from kvshim.cli.service_urls import unusable_url_files
 from kvshim.cli.slow_destination import require_response
@@ -82,8 +82,7 @@ class Choices:
             except DestinationError as error:
                 if not sys.stdin.isatty() or not (asks or credentials.answers):
                     raise
-                say(f"That did not work: {error.finding}", *printed(error.steps))
-                say(KEEP_OR_CLEAR)
+                say_failure(error)
                 credentials.note_failure(error)
                 settings["backup-to"] = ask_for_destination(url)
         if not url:

@@ -55,7 +55,7 @@ class BucketCredentials:
             self.answers = ask_for_s3_credentials(self.answers or saved | of_shell)
             new, saved = credentials_for(url, self.answers), {}
         if new or not saved:
-            _require_readable_files(new, plan.uid)
+            require_readable_files(new, plan.uid)
             plan.put_credentials(new)
         for name in credentials_for(url, os.environ):
             del os.environ[name]
@@ -90,7 +90,7 @@ def _settings_to_keep(
     return {n: saved[n] for n in saved if n not in replaced and not re.search("SECRET|TOKEN", n)}
 
 
-def _require_readable_files(variables: Mapping[str, str], uid: int) -> None:
+def require_readable_files(variables: Mapping[str, str], uid: int) -> None:
     """This command runs as root and without the service's sandbox, so its own check would pass."""
     for name in sorted(variables.keys() & {CA_FILE, *CLOUD_FILES}):
         path = Path(variables[name])
