@@ -36,6 +36,7 @@ from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.host import service_settings
 
 _WHERE_FROM: Final = "Where are the backups?"
+_WHICH_KEY: Final = "Backup key, or the path of its file: "
 
 
 def ask_for_plan(
@@ -44,18 +45,18 @@ def ask_for_plan(
     """Ask until the backups can be read. A key is saved in `scratch`. Raises `KvshimError`."""
     url = source or ask_for_destination(question=_WHERE_FROM)
     _ask_for_credentials(url, again=False)
-    is_key_given = bool(choice.key_files)
+    is_key_given, typed = bool(choice.key_files), scratch / "key"
     while True:
         try:
             require_response(url)
             return url, choice, run_cancellable(choice.plan(url))
         except KeyFileError as error:
             if choice.key_files and not is_key_given:
-                say(f"That is not the key: {error}.")
-            if is_key_given or not (key := getpass.getpass("Backup key: ").strip()):
+                say(f"That is not the key: {error}.".replace(str(typed), "the answer"))
+            if is_key_given or not (key := getpass.getpass(_WHICH_KEY).strip()):
                 raise
-            write_text_durably(scratch / "key", f"{key}\n")
-            choice = replace(choice, key_files=[scratch / "key"])
+            write_text_durably(typed, f"{key}\n")
+            choice = replace(choice, key_files=[Path(key) if os.path.isfile(key) else typed])
         except (DestinationError, BackupNotFound) as error:
             if isinstance(error, BackupNotFound) and holds_backups(url):
                 raise  # only an option can choose another state

@@ -325,6 +325,14 @@ def test_bare_machine_asks_until_it_can_read_the_backups(machine):
     assert {"--backup-to=/var/backups/kvshim", "--setup-for=k3s"} <= set(machine.set_up_with)
 
 
+def test_bare_machine_takes_the_name_of_a_key_file_as_the_key(machine):
+    back_up(machine.backups)
+    machine.answers = [KEY[:-3], str(machine.key), "", "yes"]
+    output = machine.restore("--from", machine.backups)
+    assert f"--backup-key-file={machine.key}" in machine.set_up_with
+    assert "scratch" not in output
+
+
 def test_bare_machine_checks_the_new_destination_before_it_restores(machine):
     back_up(machine.backups)
     source, unmounted = ("--from", machine.backups, "--key-file", machine.key), "/mnt/nas/none"
