@@ -83,6 +83,7 @@ FORMS = {
     "continued": "export {0}={4} \\\r\n  {1}={5} \\\r\n  {2}={6} \\\r\n  {3}={7}\r\n",
     "declared": 'declare -x {0}="{4}"\nset {1}={5}\n$Env:{2}="{6}"\nexport {3}={7};\n',
     "comments": "# {0}=old {1}=old \\\n{0} = {4} # new\n{1}={5}\n{2}={6}\n{3}=\u201c{7}\u201d\n",
+    "quoted comments": 'export {0}="{4}" # mine\n{1}=\'{5}\'  # new\n{2}={6}\n{3}="{7}" # a=b\n',
     "aws": "[default]\naws_access_key_id = {4}\naws_secret_access_key = {5}\n"
     "endpoint_url = {6}\nregion = {7}\n",
 }

@@ -18,6 +18,7 @@ from kvshim.config.normalize import normalize_variable
 from kvshim.config.service_variables import variables_in, with_variables
 
 _KEYWORD: Final = re.compile(r"(?i)^\s*(?:(?:export|declare -x|set)\s+|\$env:)(.*?);?\s*$")
+_COMMENT: Final = re.compile(r"""["'];?\s+#""")
 _SECTION: Final = re.compile(r"(?m)^[ \t]*\[.+\]")
 _KNOWN: Final = re.compile(
     r"AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|(SESSION_)?TOKEN|(DEFAULT_)?REGION|CA_BUNDLE|S3_EXPRESS"
@@ -62,11 +63,12 @@ def credentials_in(text: str, file: Path, url: str) -> tuple[dict[str, str], lis
 
 
 def _one_a_line(line: str) -> str:
-    """systemd knows no `export`, and takes a second assignment for a part of the first value."""
+    """systemd knows no `export`, and adds a second assignment, or a comment, to a quoted value."""
     line = _KEYWORD.sub(r"\1", line)
     with suppress(ValueError):  # a quoted value may continue on the next line
         words = takewhile(lambda word: not word.startswith("#"), shlex.split(line))
         pairs = [w.removesuffix(";").partition("=") for w in words if w not in ("export", "&&")]
-        if len(pairs) > 1 and all(name.isidentifier() and sign for name, sign, _ in pairs):
+        is_for_shell = len(pairs) > 1 or (pairs and _COMMENT.search(line))
+        if is_for_shell and all(name.isidentifier() and sign for name, sign, _ in pairs):
             return with_variables("", {name: value for name, _, value in pairs})
     return line
