@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
 from kvshim.advice.machine import Machine
 from kvshim.backup.destination.destinations import DestinationError
@@ -185,7 +186,12 @@ def _recorded_peers(data_dir: Path) -> list[Peer]:
     """After an earlier restore, the other machines may still have the cluster before that."""
     notes = [*awaited_clusters(data_dir), note_in(data_dir)]
     ids = {urls: member_id for note in notes for member_id, urls in (note.peers or {}).items()}
-    return [Peer(member_id, "", urls, learner=False) for urls, member_id in ids.items()]
+    return [Peer(member_id, _host_in(urls), urls, learner=False) for urls, member_id in ids.items()]
+
+
+def _host_in(urls: Sequence[str]) -> str:
+    """It names a member that cannot be asked for its name, such as one that was restored."""
+    return (urlsplit(urls[0]).hostname or "") if urls else ""
 
 
 def _given_address(node: NodeFlags) -> Url | None:

@@ -231,6 +231,7 @@ def test_member_that_answers_is_refused_before_the_question(machine, other_membe
     machine.assert_unchanged()
     restored, stop, again, _drill = refusal.value.steps
     assert "add-node" in restored.text
+    assert "127.0.0.1 is running" in refusal.value.finding
     assert stop.command == "systemctl disable --now k3s kvshim"
     assert again.command == f"kvshim restore --at {BEFORE_MISTAKE}"
 
