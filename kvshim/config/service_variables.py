@@ -53,6 +53,11 @@ def service_variables() -> dict[str, str]:
         return {}
 
 
+def is_service_unreadable() -> bool:
+    """Does the service have variables that this user may not read, as with credentials?"""
+    return os.path.exists(VARIABLES) and not os.access(VARIABLES, os.R_OK)
+
+
 def variables_text(data: bytes) -> str:
     """Decode a file of variables. systemd accepts any bytes in a comment, so those are kept."""
     try:

@@ -62,7 +62,12 @@ from kvshim.cli.service import is_hidden
 from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.membership.own_address import peer_url
 from kvshim.config.environment import given_variables
-from kvshim.config.service_variables import SERVICE_BACKUP_DIR, service_data_dir, service_setting
+from kvshim.config.service_variables import (
+    SERVICE_BACKUP_DIR,
+    is_service_unreadable,
+    service_data_dir,
+    service_setting,
+)
 from kvshim.config.url import Url
 from kvshim.node.importing.in_place import InPlaceRequest, is_in_place
 from kvshim.node.startup.restored_peers import needs_own_ca
@@ -192,7 +197,7 @@ def run(
             f"{IN_PLACE} restores backups into the service's directory: it cannot be used with a"
             " snapshot, --data-dir, --replace, --rehearse, --dry-run or --start"
         )
-    hint = restore_guided.how_to_get() if is_plain else ""
+    hint = _sudo_hint() or (restore_guided.how_to_get() if is_plain else "")
     if not (source := source or service_setting("backup-to")):
         raise CommandUsageError(f"missing --from: pass the backups or the snapshot{hint}")
     if data_dir is None and not dry_run:
@@ -243,6 +248,10 @@ def run(
     else:
         node = _restore_backup(source, choice, own_address, node, target, starts=start)
     return _start(node) if start else 0
+
+
+def _sudo_hint() -> str:
+    return ", or to use the service's settings, run this with sudo" * is_service_unreadable()
 
 
 def _check_folders(source: str, data_dir: Path | None, member: str, *, replaces: bool) -> bool:

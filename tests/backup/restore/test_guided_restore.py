@@ -383,6 +383,14 @@ def test_script_without_the_flag_is_refused_as_before(machine, monkeypatch):
     machine.assert_unchanged()
 
 
+@pytest.mark.parametrize("options", [[], ["--dry-run"]])
+def test_user_who_may_not_read_the_settings_is_sent_to_sudo(machine, monkeypatch, options):
+    monkeypatch.setattr(service_state, "is_enabled", lambda: True)
+    monkeypatch.setattr(os, "access", lambda path, _: path != service_variables.VARIABLES)
+    with pytest.raises(CommandUsageError, match=pattern(wording("restore.needs_sudo"))):
+        machine.restore(*options)
+
+
 def test_restore_with_the_services_key_encrypts_the_new_backups(machine):
     machine.become_node()
     output = machine.restore("--data-dir", machine.root / "new")
