@@ -45,6 +45,7 @@ from kvshim.cli.prompts import confirm
 from kvshim.cluster.membership.detected_address import flags_name_host
 from kvshim.cluster.membership.joined import Peer
 from kvshim.config import SetupFor
+from kvshim.config.managed_files import KEY_FLAG
 from kvshim.config.own_host import is_own_host
 from kvshim.config.service_variables import is_service_backup_dir, service_data_dir, service_setting
 from kvshim.config.url import Url, parse_url
@@ -207,6 +208,7 @@ def _restore_on_bare_machine(request: GuidedRestore, node: NodeFlags, scratch: P
         source, choice, plan = ask_for_plan(request.source, request.choice, scratch)
     elif request.source and node.config.backup:
         source, choice = request.source, request.choice
+        _require_key_choice(node, source, choice)
         plan = run_cancellable(choice.plan(source))
     else:
         raise CommandUsageError(
@@ -239,9 +241,23 @@ def _restore_on_bare_machine(request: GuidedRestore, node: NodeFlags, scratch: P
     if not node.by_setup:
         say(*by_hand_lines(node, made, starts=False, is_newest=choice.is_newest))
         return 0
-    is_unencrypted = not choice.key_file and (destination == source or request.is_confirmed)
+    is_unencrypted = not node.texts.get(KEY_FLAG) and (
+        destination == source or request.is_confirmed
+    )
     node_units.mark_unfinished()
     return _set_up(node, made, *["--no-encryption"] * is_unencrypted)
+
+
+def _require_key_choice(node: NodeFlags, source: str, choice: Choice) -> None:
+    """As `setup` does in a script, for a new share or bucket."""
+    url = node.texts.get("backup-to", "")
+    if url != source and not (
+        is_service_backup_dir(url) or choice.key_file or KEY_FLAG in node.texts
+    ):
+        raise CommandUsageError(
+            "backups hold every Secret: end the command with --backup-key-file=FILE, or for no"
+            " encryption with --backup-key-file="
+        )
 
 
 def _replace(

@@ -61,18 +61,19 @@ def volume(name, policy):
     return Command(put=PutRequest(key=VOLUMES + name, value=json.dumps(content).encode()))
 
 
-def back_up(folder, cluster_id=CLUSTER, peer_url="https://127.0.0.1:1"):
+def back_up(folder, cluster_id=CLUSTER, peer_url="https://127.0.0.1:1", key=KEY):
     """Two members. After `BEFORE_MISTAKE`, one volume gets the policy Retain, and one loses it."""
 
     async def write():
-        cipher = cipher_for(KEY, cluster_id)
+        cipher = cipher_for(key, cluster_id) if key else None
         work = folder.with_name(f"source-{cluster_id}")
         source = Source(work, await Folder.open(folder), cluster_id, cipher)
         flags = ["--setup-for=k3s"]
         members = [Member(id=n, peer_urls=[peer_url], shared_flags=flags) for n in (1, 2)]
         with source.store.write() as batch:
             store_members(batch, members)
-        await source.place.put(source.folder + KEYS + cipher.name, b"")
+        if cipher:
+            await source.place.put(source.folder + KEYS + cipher.name, b"")
         await source.copy()
         source.apply([volume(b"photos", "Delete"), volume(b"cache", "Retain")] * 20)
         source.apply([volume(b"photos", "Retain"), volume(b"cache", "Delete")] * 20)
@@ -344,6 +345,20 @@ def test_bare_machine_checks_the_new_destination_before_it_restores(machine):
     machine.answers = [unmounted, "none", "yes"]
     machine.restore(*source)
     assert "--backup-to=/var/backups/kvshim" in machine.set_up_with
+
+
+def test_script_must_choose_a_key_or_none_for_a_new_share(machine, monkeypatch):
+    monkeypatch.setattr(restore_guided, "check_new_destination", lambda _: None)
+    back_up(machine.backups, key=None)
+    command = ("--in-place", "--from", machine.backups, "--", f"--backup-to={machine.root}/share")
+    with pytest.raises(CommandUsageError, match=pattern(wording("restore.choose_key"))):
+        machine.restore(*command)
+    assert not machine.data_dir.exists()
+
+    machine.restore(*command, "--backup-key-file=")
+    assert "--no-encryption" in machine.set_up_with
+    machine.restore(*command, f"--backup-key-file={machine.key}")
+    assert "--no-encryption" not in machine.set_up_with
 
 
 def test_bare_machine_asks_the_members_of_the_backup(machine, other_member):
