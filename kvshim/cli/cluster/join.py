@@ -398,7 +398,7 @@ def _join(
             DetectedAddress(data_dir, config).record([detected])
         return joined
     except JoinRefused as refusal:
-        if Pki.of(data_dir).exists() or options.replaces:
+        if Pki.of(data_dir).exists() or options.replaces or options.old_clusters:
             raise
         raise JoinRefused(
             f"{refusal}; if this node has joined before, check that its disk is mounted:"

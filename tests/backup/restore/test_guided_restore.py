@@ -31,6 +31,7 @@ from kvshim.cli.cluster.replaced_clusters import replacing_options
 from kvshim.cli.cluster.setup import old_cluster
 from kvshim.cli.cluster.setup.choices import NotMounted
 from kvshim.cli.data import backup, restore, restore_guided
+from kvshim.cluster.joining.joiner import JoinRefused
 from kvshim.config import service_variables
 from kvshim.host import distributions, service_settings, service_state, unit_state
 from kvshim.pb.etcd.rpc_pb2 import PutRequest
@@ -441,6 +442,17 @@ def test_join_changes_nothing_until_a_voter_has_accepted_the_token(machine):
     with pytest.raises(KvshimError):
         old_cluster.set_aside(config, JoinToken(bytes(16), "0" * 64), "127.0.0.1:1", asks=False)
     machine.assert_unchanged()
+
+
+def test_used_token_is_not_blamed_on_the_directory_that_the_join_has_emptied(machine, monkeypatch):
+    async def refuse(*_):
+        raise JoinRefused("used")
+
+    monkeypatch.setattr(join, "join", refuse)
+    monkeypatch.setattr(join, "host_towards", lambda _: "127.0.0.1")
+    line = f"127.0.0.1:1#{JoinToken(bytes(16), '0' * 64).text} --replace-cluster=c1"
+    with pytest.raises(JoinRefused, match=r"^used$"):
+        join.run([*line.split(), "--install-service", "--setup-for=k3s"])
 
 
 @pytest.mark.parametrize(
