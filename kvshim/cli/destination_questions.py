@@ -18,7 +18,6 @@ from kvshim.host import service_settings
 
 KEY_ID: Final = "AWS_ACCESS_KEY_ID"
 CA_FILE: Final = "AWS_CA_BUNDLE"
-KEEP_OR_CLEAR: Final = 'Press Enter to keep an answer, type "none" to clear it, or Ctrl-C to stop.'
 _SECRET: Final = "AWS_SECRET_ACCESS_KEY"
 _ENDPOINT: Final = "AWS_ENDPOINT_URL"
 
@@ -57,7 +56,8 @@ def ask_for_destination(
 
 def say_failure(error: KvshimError) -> None:
     """Before the questions are asked again."""
-    say(f"That did not work: {error.finding}", *printed(error.steps), KEEP_OR_CLEAR)
+    say(f"That did not work: {error.finding}", *printed(error.steps))
+    say('Press Enter to keep an answer, type "none" to clear it, or Ctrl-C to stop.')
 
 
 def with_ca_question(known: Mapping[str, str], failure: KvshimError | None) -> dict[str, str]:

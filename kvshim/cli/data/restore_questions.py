@@ -22,7 +22,6 @@ from kvshim.cli.cluster.setup.choices import holds_backups, prepare_folder, requ
 from kvshim.cli.cluster.setup.credentials import require_readable_files
 from kvshim.cli.data.restore_choice import Choice
 from kvshim.cli.destination_questions import (
-    KEEP_OR_CLEAR,
     KEY_ID,
     ask_for_destination,
     ask_for_s3_credentials,
@@ -60,7 +59,7 @@ def ask_for_plan(
         except (DestinationError, BackupNotFound) as error:
             if isinstance(error, BackupNotFound) and holds_backups(url):
                 raise  # only an option can choose another state
-            say(f"The backups cannot be read: {error}.", KEEP_OR_CLEAR)
+            say_failure(error)
             url = ask_for_destination(url, _WHERE_FROM)
             _ask_for_credentials(url, again=True, failure=error)
 
