@@ -26,6 +26,7 @@ GUARDED = {
 for `_msg_callback`: status then lacks a warning (ADR 0061)."""
 
 OURS = {
+    "kvshim/backup/destination": {"_S3"},
     "kvshim/cli": {"_files"},
     "kvshim/cli/inspecting": {"_revision", "_time"},
     "kvshim/metrics": {"_bucket", "_count", "_seconds", "_sum"},
