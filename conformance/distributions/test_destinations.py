@@ -61,18 +61,43 @@ def mount(machine: Machine, options: str) -> None:
     )
 
 
-def test_garage_is_reached_despite_wrong_answers_and_gets_a_new_key(boot):
+def serve_garage(machine: Machine) -> str:
+    """Both keys may use the bucket. Returns the program."""
     garage = conda_program("garage")
-    one, two = boot(2)
-    one.write("/etc/garage.toml", GARAGE)
-    serve(one, f"{garage} server")
-    one.run(f"""
+    machine.write("/etc/garage.toml", GARAGE)
+    serve(machine, f"{garage} server")
+    machine.run(f"""
         garage() {{ {garage} "$@"; }}
         garage layout assign -z one -c 1G $(garage node id -q | cut -c1-16)
         garage layout apply --version 1; garage bucket create backups
         garage key import --yes {KEY_ID} {SECRET}; garage key import --yes {NEW_ID} {NEW_SECRET}
         for key in {KEY_ID} {NEW_ID}; do garage bucket allow --read --write backups --key $key; done
     """)
+    return garage
+
+
+def serve_with_own_ca(machine: Machine) -> None:
+    """Its certificate is /root/ca.crt."""
+    machine.run(
+        "mkdir -p /var/buckets/backups; openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=store"
+        f" -addext subjectAltName=IP:127.0.0.1,IP:{machine.address}"
+        " -addext basicConstraints=CA:FALSE -out ca.crt -keyout key"
+    )
+    options = f"--auth-key={KEY_ID},{SECRET} --addr=0.0.0.0:9000 --cert=ca.crt --key=key"
+    serve(machine, f"{conda_program('rclone')} serve s3 /var/buckets {options}")
+
+
+def leave_backups(machine: Machine, endpoint: str, *variables: str) -> None:
+    """Those of a cluster that has stopped."""
+    keys = f"AWS_ACCESS_KEY_ID={KEY_ID}", f"AWS_SECRET_ACCESS_KEY={SECRET}"
+    machine.write("/root/s3.env", "\n".join((f"AWS_ENDPOINT_URL={endpoint}", *keys, *variables)))
+    run(machine, f"{SETUP} --no-encryption --backup-to {BUCKET} --credentials-file s3.env")
+    machine.run("systemctl stop kvshim")
+
+
+def test_garage_is_reached_despite_wrong_answers_and_gets_a_new_key(boot):
+    one, two = boot(2)
+    garage = serve_garage(one)
     endpoint = f"http://{one.address}:9000"
     first, second = (BUCKET, f"{endpoint}/backups", "", KEY_ID, SECRET), ("", "", "garage", "", "")
     said = run(one, SETUP, *first, *second, "y", "", "")
@@ -88,15 +113,8 @@ def test_garage_is_reached_despite_wrong_answers_and_gets_a_new_key(boot):
 
 
 def test_private_ca_in_the_home_of_root_is_moved_as_advised(boot):
-    rclone = conda_program("rclone")
     [machine] = boot(1)
-    machine.run(
-        "mkdir -p /var/buckets/backups; openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=store"
-        " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
-        " -out ca.crt -keyout key"
-    )
-    options = f"--auth-key={KEY_ID},{SECRET} --addr=127.0.0.1:9000 --cert=ca.crt --key=key"
-    serve(machine, f"{rclone} serve s3 /var/buckets {options}")
+    serve_with_own_ca(machine)
     first = BUCKET, "https://127.0.0.1:9000", "", KEY_ID, SECRET
     said = run(
         machine, f"{SETUP} --no-encryption", *first, "", "", "", "/root/ca.crt", "", "", code=1
@@ -110,6 +128,35 @@ def test_private_ca_in_the_home_of_root_is_moved_as_advised(boot):
     variables += f" AWS_ENDPOINT_URL={first[1]} AWS_ACCESS_KEY_ID={KEY_ID}"
     machine.write("/root/s3.env", f"export {variables} AWS_SECRET_ACCESS_KEY={SECRET}\n")
     run(machine, f"{SETUP} --no-encryption --backup-to {BUCKET} --credentials-file s3.env")
+
+
+def test_restore_asks_again_after_a_wrong_path_and_for_a_private_ca(boot):
+    old, new = boot(2)
+    serve_with_own_ca(old)
+    endpoint, ca = f"https://{old.address}:9000", "/etc/store.crt"
+    for machine in (old, new):
+        machine.write(ca, old.run("cat ca.crt"))
+    leave_backups(old, endpoint, f"AWS_CA_BUNDLE={ca}")
+
+    first = "s3://backups/typo", endpoint, "", KEY_ID, SECRET
+    with_ca, with_path = ("", "", "", ca, "", ""), (BUCKET, *[""] * 5)
+    run(new, "kvshim restore", *first, *with_ca, *with_path, "", "yes", "", "")
+
+
+def test_restore_tries_a_new_bucket_first_and_reads_the_old_one_with_its_own_key(boot):
+    old, new = boot(2)
+    garage, endpoint = serve_garage(old), f"http://{old.address}:9000"
+    leave_backups(old, endpoint, "AWS_REGION=garage")
+    old.run(f"""
+        {garage} bucket deny --read --write backups --key {NEW_ID}
+        {garage} bucket create other; {garage} bucket allow --read --write other --key {NEW_ID}
+    """)
+
+    source = BUCKET, endpoint, "garage", KEY_ID, SECRET
+    typo, right = ("s3://othre/k3s", "", "", NEW_ID, NEW_SECRET), ("s3://other/k3s", *[""] * 4)
+    run(new, "kvshim restore", *source, *typo, *right, "yes", "yes", "", "")
+
+    new.run(f"grep -q {NEW_ID} /etc/default/kvshim")
 
 
 @needs_share
@@ -178,3 +225,23 @@ def test_local_backups_move_to_a_share_without_new_uids(boot):
     said = run(one, f"{steps_in(said)[0].command} || test $? = 5")  # status warns of the change
     run(two, f"{printed('setup', said)} || test $? = 5")
     assert "encrypted" not in re.search("Sent .*", run(one, "kvshim setup || test $? = 5"))[0]
+
+
+@needs_share
+def test_root_reads_the_backups_on_a_share_that_treats_it_as_nobody(boot):
+    [machine] = boot(1)
+    mount(machine, "")
+    run(machine, TO_SHARE)
+    squashed = "setpriv --bounding-set=-dac_override,-dac_read_search"
+    machine.run(f"{squashed} cat {FOLDER}/kvshim-backups", code=1)
+
+    for mode in (700, 755):  # as `setup` makes it, and as its user may have
+        machine.run(f"chmod {mode} {FOLDER}")
+        for command in (
+            f"backup list {FOLDER}",
+            f"backup verify {FOLDER}",
+            f"history --from {FOLDER}",
+            f"restore --from {FOLDER} --data-dir /root/restored-{mode}",
+        ):
+            run(machine, f"{squashed} kvshim {command}")
+    assert machine.run("find /root/restored-* ! -user root") == ""

@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
 from kvshim.advice.machine import Machine
 from kvshim.backup.destination.destinations import DestinationError
@@ -32,13 +33,19 @@ from kvshim.cli.data.restore_flags import (
 )
 from kvshim.cli.data.restore_member import make_member, new_member
 from kvshim.cli.data.restore_preview import preview_backups
-from kvshim.cli.data.restore_questions import ask_for_new_destination, ask_for_plan
+from kvshim.cli.data.restore_questions import (
+    ask_for_new_destination,
+    ask_for_plan,
+    check_new_destination,
+    use_credentials,
+)
 from kvshim.cli.data.restore_steps import by_hand_lines, new_cluster_lines, rejoin_lines
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
 from kvshim.cluster.membership.detected_address import flags_name_host
 from kvshim.cluster.membership.joined import Peer
 from kvshim.config import SetupFor
+from kvshim.config.managed_files import KEY_FLAG
 from kvshim.config.own_host import is_own_host
 from kvshim.config.service_variables import is_service_backup_dir, service_data_dir, service_setting
 from kvshim.config.url import Url, parse_url
@@ -180,7 +187,12 @@ def _recorded_peers(data_dir: Path) -> list[Peer]:
     """After an earlier restore, the other machines may still have the cluster before that."""
     notes = [*awaited_clusters(data_dir), note_in(data_dir)]
     ids = {urls: member_id for note in notes for member_id, urls in (note.peers or {}).items()}
-    return [Peer(member_id, "", urls, learner=False) for urls, member_id in ids.items()]
+    return [Peer(member_id, _host_in(urls), urls, learner=False) for urls, member_id in ids.items()]
+
+
+def _host_in(urls: Sequence[str]) -> str:
+    """It names a member that cannot be asked for its name, such as one that was restored."""
+    return (urlsplit(urls[0]).hostname or "") if urls else ""
 
 
 def _given_address(node: NodeFlags) -> Url | None:
@@ -196,6 +208,7 @@ def _restore_on_bare_machine(request: GuidedRestore, node: NodeFlags, scratch: P
         source, choice, plan = ask_for_plan(request.source, request.choice, scratch)
     elif request.source and node.config.backup:
         source, choice = request.source, request.choice
+        _require_key_choice(node, source, choice)
         plan = run_cancellable(choice.plan(source))
     else:
         raise CommandUsageError(
@@ -205,7 +218,12 @@ def _restore_on_bare_machine(request: GuidedRestore, node: NodeFlags, scratch: P
     say_plan(plan)
     if not choice.is_newest:
         say(_GITOPS)
-    destination = node.config.backup.url if node.config.backup else ask_for_new_destination(source)
+    of_source = dict(os.environ)
+    if node.config.backup:
+        check_new_destination(destination := node.config.backup.url)
+    else:
+        destination = ask_for_new_destination(source)
+    of_destination = dict(os.environ)
     is_watched_later = destination == source and not request.allows_running
     if not is_watched_later and is_sent_to(destination, plan.target.history.cluster_id, say):
         raise RecoverError(
@@ -217,13 +235,29 @@ def _restore_on_bare_machine(request: GuidedRestore, node: NodeFlags, scratch: P
     repeated = replace(request, source=source).command
     say("If this is interrupted, repeat it with:", f"  {service.as_root(repeated)}")
     service.make_parent(node.config.data_dir)
+    use_credentials(source, of_source)
     node, made = _replace(replace(request, choice=choice), source, node, (), ExitStack())
+    use_credentials(destination, of_destination)
     if not node.by_setup:
         say(*by_hand_lines(node, made, starts=False, is_newest=choice.is_newest))
         return 0
-    is_unencrypted = not choice.key_file and (destination == source or request.is_confirmed)
+    is_unencrypted = not node.texts.get(KEY_FLAG) and (
+        destination == source or request.is_confirmed
+    )
     node_units.mark_unfinished()
     return _set_up(node, made, *["--no-encryption"] * is_unencrypted)
+
+
+def _require_key_choice(node: NodeFlags, source: str, choice: Choice) -> None:
+    """As `setup` does in a script, for a new share or bucket."""
+    url = node.texts.get("backup-to", "")
+    if url != source and not (
+        is_service_backup_dir(url) or choice.key_file or KEY_FLAG in node.texts
+    ):
+        raise CommandUsageError(
+            "backups hold every Secret: end the command with --backup-key-file=FILE, or for no"
+            " encryption with --backup-key-file="
+        )
 
 
 def _replace(

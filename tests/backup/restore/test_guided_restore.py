@@ -29,7 +29,9 @@ from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.cluster import join
 from kvshim.cli.cluster.replaced_clusters import replacing_options
 from kvshim.cli.cluster.setup import old_cluster
+from kvshim.cli.cluster.setup.choices import NotMounted
 from kvshim.cli.data import backup, restore, restore_guided
+from kvshim.cluster.joining.joiner import JoinRefused
 from kvshim.config import service_variables
 from kvshim.host import distributions, service_settings, service_state, unit_state
 from kvshim.pb.etcd.rpc_pb2 import PutRequest
@@ -60,18 +62,19 @@ def volume(name, policy):
     return Command(put=PutRequest(key=VOLUMES + name, value=json.dumps(content).encode()))
 
 
-def back_up(folder, cluster_id=CLUSTER, peer_url="https://127.0.0.1:1"):
+def back_up(folder, cluster_id=CLUSTER, peer_url="https://127.0.0.1:1", key=KEY):
     """Two members. After `BEFORE_MISTAKE`, one volume gets the policy Retain, and one loses it."""
 
     async def write():
-        cipher = cipher_for(KEY, cluster_id)
+        cipher = cipher_for(key, cluster_id) if key else None
         work = folder.with_name(f"source-{cluster_id}")
         source = Source(work, await Folder.open(folder), cluster_id, cipher)
         flags = ["--setup-for=k3s"]
         members = [Member(id=n, peer_urls=[peer_url], shared_flags=flags) for n in (1, 2)]
         with source.store.write() as batch:
             store_members(batch, members)
-        await source.place.put(source.folder + KEYS + cipher.name, b"")
+        if cipher:
+            await source.place.put(source.folder + KEYS + cipher.name, b"")
         await source.copy()
         source.apply([volume(b"photos", "Delete"), volume(b"cache", "Retain")] * 20)
         source.apply([volume(b"photos", "Retain"), volume(b"cache", "Delete")] * 20)
@@ -101,12 +104,12 @@ class Machine:
         patch.setattr(second_writer, "WATCH_SECONDS", 0)
         patch.setattr(service_state, "has_systemd", lambda: True)
         patch.setattr(service, "check", lambda _: None)
-        patch.setattr(restore_guided, "os", SimpleNamespace(geteuid=lambda: 0))
         patch.setattr(restore_guided.setup, "run", self._set_up)
         patch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: True))
         patch.setattr("builtins.input", self._answer)
         patch.setattr("getpass.getpass", self._answer)
         patch.setattr(os, "environ", {"PATH": os.environ["PATH"]})
+        patch.setattr(restore_guided, "os", SimpleNamespace(geteuid=lambda: 0, environ=os.environ))
 
     def save(self, **variables):
         variables = {"ETCD_DATA_DIR": self.data_dir, **variables}
@@ -216,6 +219,13 @@ def test_answer_no_changes_nothing_and_says_how_to_start_the_others(machine):
     machine.assert_unchanged()
 
 
+def test_answer_y_is_asked_again(machine):
+    machine.become_node()
+    machine.answers = ["y", "YES", "yes"]
+    machine.restore()
+    assert not machine.answers
+
+
 def test_member_that_answers_is_refused_before_the_question(machine, other_member):
     machine.become_node(other_member)
     with pytest.raises(KvshimError, match=pattern(wording("restore.members_run"))) as refusal:
@@ -223,6 +233,7 @@ def test_member_that_answers_is_refused_before_the_question(machine, other_membe
     machine.assert_unchanged()
     restored, stop, again, _drill = refusal.value.steps
     assert "add-node" in restored.text
+    assert "127.0.0.1 is running" in refusal.value.finding
     assert stop.command == "systemctl disable --now k3s kvshim"
     assert again.command == f"kvshim restore --at {BEFORE_MISTAKE}"
 
@@ -317,6 +328,40 @@ def test_bare_machine_asks_until_it_can_read_the_backups(machine):
     assert {"--backup-to=/var/backups/kvshim", "--setup-for=k3s"} <= set(machine.set_up_with)
 
 
+def test_bare_machine_takes_the_name_of_a_key_file_as_the_key(machine):
+    back_up(machine.backups)
+    machine.answers = [KEY[:-3], str(machine.key), "", "yes"]
+    output = machine.restore("--from", machine.backups)
+    assert f"--backup-key-file={machine.key}" in machine.set_up_with
+    assert "scratch" not in output
+
+
+def test_bare_machine_checks_the_new_destination_before_it_restores(machine):
+    back_up(machine.backups)
+    source, unmounted = ("--from", machine.backups, "--key-file", machine.key), "/mnt/nas/none"
+    with pytest.raises(NotMounted):
+        machine.restore(*source, "--in-place", "--", f"--backup-to={unmounted}")
+    assert not machine.data_dir.exists()
+
+    machine.answers = [unmounted, "none", "yes"]
+    machine.restore(*source)
+    assert "--backup-to=/var/backups/kvshim" in machine.set_up_with
+
+
+def test_script_must_choose_a_key_or_none_for_a_new_share(machine, monkeypatch):
+    monkeypatch.setattr(restore_guided, "check_new_destination", lambda _: None)
+    back_up(machine.backups, key=None)
+    command = ("--in-place", "--from", machine.backups, "--", f"--backup-to={machine.root}/share")
+    with pytest.raises(CommandUsageError, match=pattern(wording("restore.choose_key"))):
+        machine.restore(*command)
+    assert not machine.data_dir.exists()
+
+    machine.restore(*command, "--backup-key-file=")
+    assert "--no-encryption" in machine.set_up_with
+    machine.restore(*command, f"--backup-key-file={machine.key}")
+    assert "--no-encryption" not in machine.set_up_with
+
+
 def test_bare_machine_asks_the_members_of_the_backup(machine, other_member):
     back_up(machine.backups, peer_url=other_member)
     source = ("--from", machine.backups, "--key-file", machine.key, "--in-place")
@@ -354,6 +399,14 @@ def test_script_without_the_flag_is_refused_as_before(machine, monkeypatch):
     machine.assert_unchanged()
 
 
+@pytest.mark.parametrize("options", [[], ["--dry-run"]])
+def test_user_who_may_not_read_the_settings_is_sent_to_sudo(machine, monkeypatch, options):
+    monkeypatch.setattr(service_state, "is_enabled", lambda: True)
+    monkeypatch.setattr(os, "access", lambda path, _: path != service_variables.VARIABLES)
+    with pytest.raises(CommandUsageError, match=pattern(wording("restore.needs_sudo"))):
+        machine.restore(*options)
+
+
 def test_restore_with_the_services_key_encrypts_the_new_backups(machine):
     machine.become_node()
     output = machine.restore("--data-dir", machine.root / "new")
@@ -389,6 +442,17 @@ def test_join_changes_nothing_until_a_voter_has_accepted_the_token(machine):
     with pytest.raises(KvshimError):
         old_cluster.set_aside(config, JoinToken(bytes(16), "0" * 64), "127.0.0.1:1", asks=False)
     machine.assert_unchanged()
+
+
+def test_used_token_is_not_blamed_on_the_directory_that_the_join_has_emptied(machine, monkeypatch):
+    async def refuse(*_):
+        raise JoinRefused("used")
+
+    monkeypatch.setattr(join, "join", refuse)
+    monkeypatch.setattr(join, "host_towards", lambda _: "127.0.0.1")
+    line = f"127.0.0.1:1#{JoinToken(bytes(16), '0' * 64).text} --replace-cluster=c1"
+    with pytest.raises(JoinRefused, match=r"^used$"):
+        join.run([*line.split(), "--install-service", "--setup-for=k3s"])
 
 
 @pytest.mark.parametrize(

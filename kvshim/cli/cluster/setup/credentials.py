@@ -18,7 +18,12 @@ from kvshim.cli import service
 from kvshim.cli.cluster.setup import service_user
 from kvshim.cli.cluster.setup.credentials_file import credentials_in
 from kvshim.cli.cluster.setup.plan import SetupPlan, read_text
-from kvshim.cli.destination_questions import CA_FILE, KEY_ID, ask_for_s3_credentials
+from kvshim.cli.destination_questions import (
+    CA_FILE,
+    KEY_ID,
+    ask_for_s3_credentials,
+    with_ca_question,
+)
 from kvshim.cli.output import say
 from kvshim.config.backup_url import CLOUD_FILES
 from kvshim.config.managed_files import MANAGED_DIR, credentials_for
@@ -50,7 +55,7 @@ class BucketCredentials:
             self.answers = ask_for_s3_credentials(self.answers or saved | of_shell)
             new, saved = credentials_for(url, self.answers), {}
         if new or not saved:
-            _require_readable_files(new, plan.uid)
+            require_readable_files(new, plan.uid)
             plan.put_credentials(new)
         for name in credentials_for(url, os.environ):
             del os.environ[name]
@@ -58,9 +63,8 @@ class BucketCredentials:
         os.environ.update(new or saved)
 
     def note_failure(self, error: DestinationError) -> None:
-        """The question about a CA comes only once a server needs it."""
-        if self.answers and CA_FILE in str(error):
-            self.answers.setdefault(CA_FILE, "")
+        if self.answers:
+            self.answers = with_ca_question(self.answers, error)
 
 
 def _from_file(file: Path, url: str, saved: Mapping[str, str]) -> dict[str, str]:
@@ -86,7 +90,7 @@ def _settings_to_keep(
     return {n: saved[n] for n in saved if n not in replaced and not re.search("SECRET|TOKEN", n)}
 
 
-def _require_readable_files(variables: Mapping[str, str], uid: int) -> None:
+def require_readable_files(variables: Mapping[str, str], uid: int) -> None:
     """This command runs as root and without the service's sandbox, so its own check would pass."""
     for name in sorted(variables.keys() & {CA_FILE, *CLOUD_FILES}):
         path = Path(variables[name])
