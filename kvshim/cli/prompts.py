@@ -5,6 +5,7 @@ from __future__ import annotations
 import getpass
 import os
 import sys
+from collections.abc import Collection
 from typing import Final
 
 from kvshim.base.errors import KvshimError
@@ -12,6 +13,9 @@ from kvshim.cli.admin_options import CommandUsageError
 
 PASSWORD_VARIABLE: Final = "ETCDCTL_PASSWORD"
 """The variable that etcdctl uses."""
+
+ALMOST_YES: Final = ("y", "yes")
+"""For a question that comes after other machines were stopped, or after many answers."""
 
 
 def ask_password() -> str:
@@ -37,10 +41,15 @@ def name_and_password(user: str | None) -> tuple[str | None, str]:
     return user, ask_password()
 
 
-def confirm(action: str = "continue", outcome: str = "nothing was changed") -> None:
-    """Raise `KvshimError` with `outcome`, unless the user agrees to `action`. "y" asks again."""
+def confirm(
+    action: str = "continue", outcome: str = "nothing was changed", *, repeats: Collection[str] = ()
+) -> None:
+    """Raise `KvshimError` with `outcome`, unless the user agrees to `action`.
+
+    An answer in `repeats`, in any case, brings the question again.
+    """
     if not sys.stdin.isatty():
         raise KvshimError(f"stdin is not a terminal: pass --yes to confirm; {outcome}")
     while (answer := input(f'Type "yes" to {action}: ').strip()) != "yes":
-        if answer.lower() not in ("y", "yes"):
+        if answer.lower() not in repeats:
             raise KvshimError(outcome)

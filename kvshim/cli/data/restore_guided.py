@@ -41,7 +41,7 @@ from kvshim.cli.data.restore_questions import (
 )
 from kvshim.cli.data.restore_steps import by_hand_lines, new_cluster_lines, rejoin_lines
 from kvshim.cli.output import say
-from kvshim.cli.prompts import confirm
+from kvshim.cli.prompts import ALMOST_YES, confirm
 from kvshim.cluster.membership.detected_address import flags_name_host
 from kvshim.cluster.membership.joined import Peer
 from kvshim.config import SetupFor
@@ -155,7 +155,7 @@ def _restore_node(request: GuidedRestore, node: NodeFlags) -> int:
         kept, start = data_dir / BACKUPS_NAME, node_units.start_command(kind)
         say("", f"This stops {node_units.names(kind)} here, and moves the present data to {kept}.")
         way_back = f"; on each machine that you have stopped, run `{start}`" if peers else ""
-        confirm("restore", f"nothing was changed{way_back}")
+        confirm("restore", f"nothing was changed{way_back}", repeats=ALMOST_YES)
     say("If this is interrupted, repeat it with:", f"  {service.as_root(request.command)}")
     request = replace(request, address=request.address or _given_address(node))
     with ExitStack() as undo:
@@ -231,7 +231,7 @@ def _restore_on_bare_machine(request: GuidedRestore, node: NodeFlags, scratch: P
         ).with_advice("stop all its members, or choose another destination")
     node = with_backups(node, destination, choice.key_file)
     if not request.is_confirmed:
-        confirm("restore")
+        confirm("restore", repeats=ALMOST_YES)
     repeated = replace(request, source=source).command
     say("If this is interrupted, repeat it with:", f"  {service.as_root(repeated)}")
     service.make_parent(node.config.data_dir)

@@ -14,7 +14,7 @@ from kvshim.cli import node_units, service
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.cluster.status import ask_node
 from kvshim.cli.output import say
-from kvshim.cli.prompts import confirm
+from kvshim.cli.prompts import ALMOST_YES, confirm
 from kvshim.cluster.joining.joiner import JoinFailed, ask_before_replacing, calls_before_joining
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config import Config
@@ -44,7 +44,7 @@ def set_aside(config: Config, token: JoinToken, address: str, *, asks: bool) -> 
             f"This stops {node_units.names(kind)} here, moves the old cluster's data to"
             f" {data_dir / BACKUPS_NAME}, and joins the restored cluster."
         )
-        confirm()
+        confirm(repeats=ALMOST_YES)
     with ExitStack() as undo:
         node_units.stop(kind, undo)
         with closing(service.open_between_starts(data_dir)) as directory:
