@@ -9,8 +9,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.advice import Step, under
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress
+from kvshim.base.text import shell
 from kvshim.base.types import KeyRange
 from kvshim.config.model import QUOTA_BYTES_DEFAULT
 from kvshim.config.service_variables import VARIABLES, service_variables
@@ -25,7 +27,7 @@ from kvshim.migration.distribution import (
     original,
 )
 from kvshim.migration.sources import scratch_copy
-from kvshim.migration.way_back import remove_kvshim
+from kvshim.migration.way_back import ABANDONED
 from kvshim.node.importing.importer import LARGE_REQUEST_BYTES, LARGE_VALUE_BYTES
 from kvshim.node.importing.options import ImportChecks, ImportOptions
 from kvshim.recovery.offline.import_staging import StagingError, check_unoccupied
@@ -65,10 +67,15 @@ def refuse_other_kvshim(found: Distribution, data_dir: Path, *, spares_import: b
         if not service_variables():
             return
         taken = VARIABLES
-    commands = "; ".join(remove_kvshim(data_dir)).replace("\n  ", " ").replace("\n", "; ")
-    raise MigrationError(
-        f"{taken} belongs to a kvshim that {found.name} does not use: finish the migration that you"
-        f" began or, if nothing else uses it, set it aside on every server with `{commands}`"
+    paths = filter(exists, (VARIABLES, found.certificates, data_dir))
+    moves = (shell("mv", "-T", "--backup=t", path, f"{path}{ABANDONED}") for path in paths)
+    steps = [
+        Step("on every server, turn it off", "systemctl disable --now kvshim"),
+        Step("set its files aside there", " && ".join(moves)),
+        Step("repeat this command"),
+    ]
+    raise MigrationError(f"{taken} belongs to a kvshim that {found.name} does not use").with_advice(
+        under("if nothing else uses it", steps)
     )
 
 

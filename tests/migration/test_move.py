@@ -1,12 +1,15 @@
 """What a move decides by files. conformance/distributions runs it under a real API server."""
 
+import re
 import sqlite3
 import subprocess
 from contextlib import closing
 
 import pytest
 
+from kvshim.base.advice import printed
 from kvshim.base.errors import KvshimError
+from kvshim.cli.sudo import with_sudo
 from kvshim.host.service_settings import holds_unserved_import
 from kvshim.host.state import STATE_FLAG, HostState
 from kvshim.migration import preflight
@@ -70,6 +73,24 @@ def test_only_an_import_that_no_node_has_served_may_be_set_aside(machine, lost):
     assert not holds_unserved_import(machine.data_dir)
     with pytest.raises(KvshimError, match=str(machine.data_dir)):
         preflight.refuse_other_kvshim(found, machine.data_dir, spares_import=True)
+
+
+def test_refusal_sets_all_of_an_unused_kvshim_aside_under_sudo(machine, monkeypatch):
+    monkeypatch.setenv("SUDO_USER", "admin")
+    monkeypatch.setattr(preflight, "VARIABLES", machine.root / "etc/default/kvshim")
+    found = find_distribution(machine.root)
+    machine.add_data(Began.IMPORTED)
+    found.certificates.mkdir(parents=True)
+    with pytest.raises(KvshimError) as refusal:
+        preflight.refuse_other_kvshim(found, machine.data_dir, spares_import=True)
+
+    shown = "".join(map(with_sudo, printed(refusal.value.steps)))
+    stop, move = re.findall("`sudo (.*?)`", shown)
+    subprocess.run(move, shell=True, check=True)
+
+    assert stop.startswith("systemctl disable")
+    assert not machine.data_dir.exists()
+    assert not found.certificates.exists()
 
 
 @pytest.mark.parametrize("files", [k3s_files(), microk8s_files()], ids=["k3s", "microk8s"])
