@@ -199,6 +199,22 @@ def test_server_that_is_started_during_the_switch_keeps_its_old_store(k3s):
 
 
 @nightly
+def test_move_outlives_its_terminal_and_admits_no_second_one(k3s):
+    wrap(k3s, "mv", "touch /run/paused; until test -e /run/go; do sleep 0.2; done")
+    k3s.run(f"""
+        printf '\\n\\n\\n' | script -qc '{MOVE}' /dev/null &> /dev/null &
+        until test -e /run/paused; do sleep 0.2; done; kill -KILL $!
+    """)
+
+    assert says(run(k3s, f"timeout 20 {MOVE}", code=1), wording("setup.move_is_running"))
+
+    k3s.run(
+        f"touch /run/go; timeout 200 sh -c 'until test -e {DB}.before-kvshim; do sleep 1; done'"
+    )
+    assert k3s.config_maps() == ["before"]
+
+
+@nightly
 def test_large_object_can_still_be_updated(k3s):
     value = "head -c 1800000 /dev/zero | tr '\\0' x"
     k3s.run(f"""

@@ -23,7 +23,7 @@ from kvshim.cli.cluster.setup.choices import (
     holds_backups,
 )
 from kvshim.cli.cluster.setup.completion import complete, complete_fetch, described, say_fetched
-from kvshim.cli.cluster.setup.moving import SetupMove
+from kvshim.cli.cluster.setup.moving import SetupMove, refuse_running_move, unattended
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.cluster.setup.target import detected
 from kvshim.cli.output import outliving_reader, say
@@ -130,6 +130,7 @@ def _setup(
         given, member, chooses=bool(chooses), no_backups=no_backups, overwrite=overwrite
     )
     plan = _plan(given)
+    refuse_running_move()
     host = Host.read(plan.config, plan.saved)
     may_move = (moves or dry_run or sys.stdin.isatty()) and not (new_cluster or member)
     action = _action(plan, host, new_cluster=new_cluster, fetches=bool(member), may_move=may_move)
@@ -175,7 +176,7 @@ def _setup(
         return 0
     if move is None:
         return complete(plan, host, has_fetched=bool(member))
-    with move.switched():
+    with unattended(), move.switched():
         return complete(plan, Host.read(plan.config, plan.saved), has_fetched=False, move=move)
 
 

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import fcntl
+import io
+import signal
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
 from dataclasses import dataclass
-from typing import Final
+from pathlib import Path
+from typing import Any, Final, TextIO
 
 from kvshim.base.advice import Step, printed
 from kvshim.base.errors import KvshimError
@@ -21,7 +25,6 @@ from kvshim.cli.output import say
 from kvshim.cli.plan_text import save_plan, way_back_lines, wrapped
 from kvshim.cli.progress import passing_bars
 from kvshim.cli.prompts import confirm
-from kvshim.cli.signal_exit import exit_on_hangup
 from kvshim.config import Config
 from kvshim.host.service_state import systemctl
 from kvshim.host.state import Host, HostState
@@ -31,8 +34,9 @@ from kvshim.migration.distribution import ENDPOINT, MigrationProcedure, original
 from kvshim.migration.move import Move
 from kvshim.migration.way_back import way_back
 from kvshim.store.backend.member_file import Began
+from raft.paths import exists
 
-_HANGUP_CODE: Final = 130
+_LOCK: Final = Path("/run/kvshim-move.lock")
 
 
 @dataclass(slots=True)
@@ -80,7 +84,6 @@ class SetupMove:
     @contextmanager
     def switched(self) -> Iterator[None]:
         """Commit, for a block that sets the node up. After its error, go back if that is safe."""
-        exit_on_hangup(_HANGUP_CODE)
         if self.procedure is not None:
             self._switch(self.procedure)
         try:
@@ -132,7 +135,7 @@ class SetupMove:
             if move.is_switched():
                 say(*self._unfinished_lines(), file=sys.stderr)
             else:
-                move.resume()  # first, since the terminal may be gone
+                move.resume()
                 say(f"{found.name} is starting on {procedure.store} again.", file=sys.stderr)
             raise
 
@@ -167,6 +170,46 @@ class SetupMove:
         ]
         say(f"{found.name} stays on kvshim, which may have its latest writes.", *printed(back))
         return error
+
+
+def refuse_running_move() -> None:
+    """Raises `KvshimError`."""
+    if exists(_LOCK):
+        with _locked():
+            pass
+
+
+@contextmanager
+def unattended() -> Iterator[None]:
+    """Outlive the terminal, or a dropped connection would leave the API down."""
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # child processes inherit this
+    with _locked(), redirect_stdout(_lossy(sys.stdout)), redirect_stderr(_lossy(sys.stderr)):
+        yield
+
+
+@contextmanager
+def _locked() -> Iterator[None]:
+    with _LOCK.open("w") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise KvshimError(
+                "another `kvshim setup` is still moving the cluster: wait for it, and repeat this"
+                " command"
+            ) from None
+        yield
+
+
+class _LossyFile(io.FileIO):
+    def write(self, data: Any, /) -> int:  # noqa: ANN401
+        with suppress(OSError):
+            return super().write(data)
+        return len(data)
+
+
+def _lossy(stream: TextIO) -> TextIO:
+    file = io.BufferedWriter(_LossyFile(stream.fileno(), "w", closefd=False))
+    return io.TextIOWrapper(file, stream.encoding, stream.errors)
 
 
 def _move_of(host: Host) -> Move | None:
