@@ -84,7 +84,7 @@ def way_back_lines(
         " go back. To keep the changes, and once a server was added, removed or replaced, follow"
         f" {found.page} instead."
     )
-    yield ""
+    yield from ("", "Run one step at a time, as root in bash.", "")
     yield from _numbered(steps, "B", servers)
     if procedure.afterwards:
         yield from ("After the move", "", f"These commands change; {found.page} has the steps.")

@@ -9,6 +9,7 @@ import pytest
 
 from kvshim.base.advice import printed
 from kvshim.base.errors import KvshimError
+from kvshim.cli.plan_text import way_back_lines
 from kvshim.cli.sudo import with_sudo
 from kvshim.host.service_settings import holds_unserved_import
 from kvshim.host.state import STATE_FLAG, HostState
@@ -21,6 +22,7 @@ from kvshim.store.backend.member_file import Began, MemberNote, write_member
 from tests.host.made_up import CLUSTER, ON_SQLITE, MadeUpHost
 from tests.migration.made_up import installed
 from tests.support.distributions import k3s_files, microk8s_files
+from tests.support.messages import says, wording
 
 
 @pytest.fixture
@@ -125,3 +127,9 @@ def test_own_backups_are_those_of_abandoned_attempts(machine):
         (folder := machine.data_dir.with_name(f"kvshim{suffix}")).mkdir()
         write_member(folder, MemberNote(CLUSTER + number))
     assert own_clusters(machine.data_dir) == {CLUSTER, CLUSTER + 1, CLUSTER + 2}
+
+
+def test_saved_way_back_says_that_it_needs_root(machine):
+    found = find_distribution(machine.root)
+    lines = way_back_lines(found, found.procedure(), [], servers=1)
+    assert says(" ".join(lines), wording("migrate.way_back_as_root"))
