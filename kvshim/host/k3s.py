@@ -43,7 +43,6 @@ class K3sSettings(DistributionSettings):
     name = "K3s"
     page = "docs/k3s.md"
     unit = "k3s"
-    to_keep = "K3s's token, /var/lib/rancher/k3s/server/token, and its version and settings"
     identity = "token"
     reset = "k3s-uninstall.sh"
     prefix_setting = "etcd-prefix in kube-apiserver-arg"
@@ -52,6 +51,7 @@ class K3sSettings(DistributionSettings):
         super().__init__(root)
         self.read(unit_files(root, self.unit))
         self.server_dir = Path(self.text("data-dir") or root / "var/lib/rancher/k3s") / "server"
+        self.to_keep = f"K3s's token, {self.server_dir / 'token'}, and its version and settings"
         self.db_dir = self.server_dir / "db"
         self.prefix = key_prefix(self.passed("kube-apiserver-arg").get("etcd-prefix", ""))
         self.kubectl = ["k3s", "kubectl"]

@@ -133,3 +133,8 @@ def test_saved_way_back_says_that_it_needs_root(machine):
     found = find_distribution(machine.root)
     lines = way_back_lines(found, found.procedure(), [], servers=1)
     assert says(" ".join(lines), wording("migrate.way_back_as_root"))
+
+
+def test_token_to_keep_is_in_the_data_directory_of_k3s(tmp_path):
+    found = installed(tmp_path, k3s_files("--data-dir=/srv/k3s"))
+    assert "/srv/k3s/server/token" in found.to_keep
