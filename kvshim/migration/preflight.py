@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.advice import Step, under
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import KvshimError, StorageError
 from kvshim.base.progress import Progress
 from kvshim.base.text import shell
 from kvshim.base.types import KeyRange
@@ -114,6 +114,8 @@ def try_import(
             running = api_server_hosts(store, found.prefix) or api_server_names(store, found.prefix)
     except KvshimError as error:
         advice = ". Another server may have the data: use its plan" if procedure.copies else ""
+        if isinstance(error, StorageError):
+            advice += ". The trial needs space for a copy of the store in /var/tmp, or in TMPDIR"
         raise MigrationError(f"the trial import failed: {error}{advice}") from None
     if found.prefix not in clusters:
         others = f", but has one under {', '.join(clusters)}" if clusters else ""

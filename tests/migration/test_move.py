@@ -5,10 +5,12 @@ import sqlite3
 import subprocess
 from contextlib import closing
 
+import apsw
 import pytest
 
 from kvshim.base.advice import printed
 from kvshim.base.errors import KvshimError
+from kvshim.base.progress import no_progress
 from kvshim.cli.plan_text import way_back_lines
 from kvshim.cli.sudo import with_sudo
 from kvshim.host.service_settings import holds_unserved_import
@@ -19,6 +21,7 @@ from kvshim.migration.move import flags_for_import, own_clusters
 from kvshim.migration.sources import StoreFiles
 from kvshim.node.importing.options import ImportChecks, ImportOptions
 from kvshim.store.backend.member_file import Began, MemberNote, write_member
+from kvshim.store.backend.session import storage_error
 from tests.host.made_up import CLUSTER, ON_SQLITE, MadeUpHost
 from tests.migration.made_up import installed
 from tests.support.distributions import k3s_files, microk8s_files
@@ -138,3 +141,13 @@ def test_saved_way_back_says_that_it_needs_root(machine):
 def test_token_to_keep_is_in_the_data_directory_of_k3s(tmp_path):
     found = installed(tmp_path, k3s_files("--data-dir=/srv/k3s"))
     assert "/srv/k3s/server/token" in found.to_keep
+
+
+def test_trial_on_a_full_disk_names_its_directory(machine, monkeypatch):
+    def fill(*_):
+        raise storage_error(apsw.FullError())
+
+    monkeypatch.setattr(StoreFiles, "load", fill)
+    found = find_distribution(machine.root)
+    with pytest.raises(KvshimError, match="TMPDIR"):
+        preflight.try_import(found, found.procedure(), no_progress)
