@@ -244,7 +244,8 @@ def test_microk8s_moves_and_grows_by_one_paste(boot):
     said = at_terminal(first, "kvshim add-node")
     assert says(said, wording("setup.abandons_cluster"))
     [line] = printed("join", said)
-    run(second, line.partition(" && ")[0])  # as if the rest had failed
+    said = run(second, line.partition(" && ")[0])  # as if the rest had failed
+    assert says(said, wording("setup.microk8s_joins_next"))
     assert "[own-store]" in run(second, "kvshim status")
     assert "microk8s add-node" in run(second, "kvshim setup", code=1)
     run(second, line)

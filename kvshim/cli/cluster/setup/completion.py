@@ -96,7 +96,10 @@ def complete(
                 " the steps."
             )
     elif host.awaits_microk8s_join:
-        next_steps.append("Next, MicroK8s must join. Unless that is part of the pasted line:")
+        next_steps.append(
+            "Next, MicroK8s must join. A pasted `&& microk8s join` does that only if this ends with"
+            " OK. Otherwise:"
+        )
         next_steps += printed(refusals.MICROK8S_JOIN)
     elif target.has_run and not is_restored and move is None:
         next_steps += target.connect_lines(
