@@ -71,8 +71,8 @@ def added_node_lines(data_dir: Path) -> Iterator[str]:
     """What a machine needs besides the join command."""
     if (found := _served_by(data_dir)) is not None:
         yield (
-            f"Add --install-service to the join command. A new machine joins {found.name} only"
-            f" after that: see {found.page}."
+            f"A new machine joins {found.name} only after it has joined kvshim, with"
+            f" --install-service: see {found.page}."
         )
 
 

@@ -21,6 +21,7 @@ from kvshim.pki.files import certificate_in
 from tests.migration.made_up import ARGS, K0S, K3S, installed
 from tests.support.distributions import SNAP, k0s_files, k3s_files, microk8s_files
 from tests.support.dqlite import history, write_member
+from tests.support.messages import says, wording
 from tests.system.cluster.joined_nodes import TlsNode, wait_on_nodes
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
@@ -203,4 +204,4 @@ def test_standby_takes_a_certificate_from_a_voter_and_its_removal_names_the_serv
     finally:
         standby.kill()
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
-    assert "docs/microk8s.md" in site.run("add-node")
+    assert says(site.run("add-node"), wording("migrate.joins_later", page="docs/microk8s.md"))
