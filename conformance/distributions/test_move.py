@@ -215,6 +215,14 @@ def test_move_outlives_its_terminal_and_admits_no_second_one(k3s):
 
 
 @nightly
+def test_move_whose_backups_fail_still_names_the_way_back(k3s):
+    k3s.run("mkdir -p /var/mnt/full; mount -t tmpfs -o size=64k full /var/mnt/full")
+    said = run(k3s, f"{MOVE} --backup-to /var/mnt/full/kvshim --no-encryption", code=5)
+    assert says(said, wording("setup.old_store_is_aside", file=SAVED))
+    assert not says(said, wording("setup.move_done"))
+
+
+@nightly
 def test_large_object_can_still_be_updated(k3s):
     value = "head -c 1800000 /dev/zero | tr '\\0' x"
     k3s.run(f"""

@@ -117,9 +117,10 @@ class SetupMove:
         for line in failed.values():
             commands = " && ".join(" ".join(command.split()) for command in line.commands)
             yield f"{line.text} `{commands}`" if commands else line.text
+        found = self.move.now()
         if not failed:
-            found = self.move.found
             say(f"{found.name} now uses kvshim, and `kvshim migrate check` has passed.")
+        if found.leftover() is None:
             say(f"The old store is set aside. The way back to it is in {found.plan_file}.")
 
     def _switch(self, procedure: MigrationProcedure) -> None:
