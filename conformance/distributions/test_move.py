@@ -79,7 +79,8 @@ def test_dry_run_and_no_change_nothing(k3s):
     assert "trial import" in run(k3s, "kvshim setup --dry-run")
     at_terminal(k3s, "kvshim setup", "y", code=1)
     run(k3s, f"{MOVE} --new-cluster", code=1)
-    assert "127.0.0.1:2379" in run(k3s, f"{MOVE} --listen-client-urls=https://0.0.0.0:1", code=2)
+    other_port = "--client-tls --listen-client-urls=https://0.0.0.0:1"
+    assert "127.0.0.1:2379" in run(k3s, f"{MOVE} {other_port}", code=2)
     assert (k3s.run(FILES), k3s.run("cat /run/units/k3s")) == (before, process)
 
     k3s.run("systemctl disable k3s")
