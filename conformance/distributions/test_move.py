@@ -79,7 +79,8 @@ def test_dry_run_and_no_change_nothing(k3s):
     assert "trial import" in run(k3s, "kvshim setup --dry-run")
     at_terminal(k3s, "kvshim setup", "y", code=1)
     run(k3s, f"{MOVE} --new-cluster", code=1)
-    assert "127.0.0.1:2379" in run(k3s, f"{MOVE} --listen-client-urls=https://0.0.0.0:1", code=2)
+    other_port = "--client-tls --listen-client-urls=https://0.0.0.0:1"
+    assert "127.0.0.1:2379" in run(k3s, f"{MOVE} {other_port}", code=2)
     assert (k3s.run(FILES), k3s.run("cat /run/units/k3s")) == (before, process)
 
     k3s.run("systemctl disable k3s")
@@ -199,6 +200,30 @@ def test_server_that_is_started_during_the_switch_keeps_its_old_store(k3s):
 
 
 @nightly
+def test_move_outlives_its_terminal_and_admits_no_second_one(k3s):
+    wrap(k3s, "mv", "touch /run/paused; until test -e /run/go; do sleep 0.2; done")
+    k3s.run(f"""
+        printf '\\n\\n\\n' | script -qc '{MOVE}' /dev/null &> /dev/null &
+        until test -e /run/paused; do sleep 0.2; done; kill -KILL $!
+    """)
+
+    assert says(run(k3s, f"timeout 20 {MOVE}", code=1), wording("setup.move_is_running"))
+
+    k3s.run(
+        f"touch /run/go; timeout 200 sh -c 'until test -e {DB}.before-kvshim; do sleep 1; done'"
+    )
+    assert k3s.config_maps() == ["before"]
+
+
+@nightly
+def test_move_whose_backups_fail_still_names_the_way_back(k3s):
+    k3s.run("mkdir -p /var/mnt/full; mount -t tmpfs -o size=64k full /var/mnt/full")
+    said = run(k3s, f"{MOVE} --backup-to /var/mnt/full/kvshim --no-encryption", code=5)
+    assert says(said, wording("setup.old_store_is_aside", file=SAVED))
+    assert not says(said, wording("setup.move_done"))
+
+
+@nightly
 def test_large_object_can_still_be_updated(k3s):
     value = "head -c 1800000 /dev/zero | tr '\\0' x"
     k3s.run(f"""
@@ -228,7 +253,8 @@ def test_microk8s_moves_and_grows_by_one_paste(boot):
     said = at_terminal(first, "kvshim add-node")
     assert says(said, wording("setup.abandons_cluster"))
     [line] = printed("join", said)
-    run(second, line.partition(" && ")[0])  # as if the rest had failed
+    said = run(second, line.partition(" && ")[0])  # as if the rest had failed
+    assert says(said, wording("setup.microk8s_joins_next"))
     assert "[own-store]" in run(second, "kvshim status")
     assert "microk8s add-node" in run(second, "kvshim setup", code=1)
     run(second, line)

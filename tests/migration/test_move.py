@@ -1,12 +1,18 @@
 """What a move decides by files. conformance/distributions runs it under a real API server."""
 
+import re
 import sqlite3
 import subprocess
 from contextlib import closing
 
+import apsw
 import pytest
 
+from kvshim.base.advice import printed
 from kvshim.base.errors import KvshimError
+from kvshim.base.progress import no_progress
+from kvshim.cli.plan_text import way_back_lines
+from kvshim.cli.sudo import with_sudo
 from kvshim.host.service_settings import holds_unserved_import
 from kvshim.host.state import STATE_FLAG, HostState
 from kvshim.migration import preflight
@@ -15,9 +21,11 @@ from kvshim.migration.move import flags_for_import, own_clusters
 from kvshim.migration.sources import StoreFiles
 from kvshim.node.importing.options import ImportChecks, ImportOptions
 from kvshim.store.backend.member_file import Began, MemberNote, write_member
+from kvshim.store.backend.session import storage_error
 from tests.host.made_up import CLUSTER, ON_SQLITE, MadeUpHost
 from tests.migration.made_up import installed
 from tests.support.distributions import k3s_files, microk8s_files
+from tests.support.messages import says, wording
 
 
 @pytest.fixture
@@ -72,6 +80,24 @@ def test_only_an_import_that_no_node_has_served_may_be_set_aside(machine, lost):
         preflight.refuse_other_kvshim(found, machine.data_dir, spares_import=True)
 
 
+def test_refusal_sets_all_of_an_unused_kvshim_aside_under_sudo(machine, monkeypatch):
+    monkeypatch.setenv("SUDO_USER", "admin")
+    monkeypatch.setattr(preflight, "VARIABLES", machine.root / "etc/default/kvshim")
+    found = find_distribution(machine.root)
+    machine.add_data(Began.IMPORTED)
+    found.certificates.mkdir(parents=True)
+    with pytest.raises(KvshimError) as refusal:
+        preflight.refuse_other_kvshim(found, machine.data_dir, spares_import=True)
+
+    shown = "".join(map(with_sudo, printed(refusal.value.steps)))
+    stop, move = re.findall("`sudo (.*?)`", shown)
+    subprocess.run(move, shell=True, check=True)
+
+    assert stop.startswith("systemctl disable")
+    assert not machine.data_dir.exists()
+    assert not found.certificates.exists()
+
+
 @pytest.mark.parametrize("files", [k3s_files(), microk8s_files()], ids=["k3s", "microk8s"])
 def test_settings_change_only_by_one_rename_between_two_syncs(tmp_path, files):
     before = {path: path.read_text() for path in installed(tmp_path, files).files}
@@ -104,3 +130,24 @@ def test_own_backups_are_those_of_abandoned_attempts(machine):
         (folder := machine.data_dir.with_name(f"kvshim{suffix}")).mkdir()
         write_member(folder, MemberNote(CLUSTER + number))
     assert own_clusters(machine.data_dir) == {CLUSTER, CLUSTER + 1, CLUSTER + 2}
+
+
+def test_saved_way_back_says_that_it_needs_root(machine):
+    found = find_distribution(machine.root)
+    lines = way_back_lines(found, found.procedure(), [], servers=1)
+    assert says(" ".join(lines), wording("migrate.way_back_as_root"))
+
+
+def test_token_to_keep_is_in_the_data_directory_of_k3s(tmp_path):
+    found = installed(tmp_path, k3s_files("--data-dir=/srv/k3s"))
+    assert "/srv/k3s/server/token" in found.to_keep
+
+
+def test_trial_on_a_full_disk_names_its_directory(machine, monkeypatch):
+    def fill(*_):
+        raise storage_error(apsw.FullError())
+
+    monkeypatch.setattr(StoreFiles, "load", fill)
+    found = find_distribution(machine.root)
+    with pytest.raises(KvshimError, match="TMPDIR"):
+        preflight.try_import(found, found.procedure(), no_progress)
