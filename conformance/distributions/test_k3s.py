@@ -8,7 +8,14 @@ import pytest
 
 from conformance.distributions.life import live
 from conformance.distributions.machines import Machine
-from conformance.distributions.printed import SAVED, PrintedPlan, check, not_ok, take_advice
+from conformance.distributions.printed import (
+    SAVED,
+    PrintedPlan,
+    check,
+    not_ok,
+    procedure,
+    take_advice,
+)
 from conformance.real_cluster.blocks import block
 from tests.support.distributions import SECRET
 from tests.support.messages import pattern, says, wording
@@ -265,7 +272,8 @@ def test_check_finds_embedded_etcd_that_was_left_in_place(boot):
 
     assert says(check(machine, "writes"), wording("migrate.ignores_endpoint"))
 
-    machine.run(machine.run("kvshim migrate plan", code=1).split("`")[1])
+    for command in procedure(machine.run("kvshim migrate plan", code=1), "if nothing else"):
+        machine.run(command.strip() or ":")
     assert not_ok(PrintedPlan([machine]).move()) == {}
     assert machine.config_maps() == ["before"]
 

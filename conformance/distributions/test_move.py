@@ -7,7 +7,7 @@ import pytest
 from conformance.distributions.machines import Machine
 from conformance.distributions.microk8s_stand_in import ARGS
 from conformance.distributions.printed import SAVED, PrintedPlan, check, not_ok, procedure
-from conformance.distributions.test_setup import (
+from conformance.distributions.setup_steps import (
     ETCDCTL,
     FILES,
     LOCAL,

@@ -8,19 +8,24 @@ import pytest
 
 from conformance.distributions.machines import Machine
 from conformance.distributions.printed import WITHOUT_SETUP, PrintedPlan, procedure
+from conformance.distributions.setup_steps import (
+    CLIENT,
+    ETCDCTL,
+    FILES,
+    KEYS,
+    LOCAL,
+    SETUP,
+    SHARE,
+    at_terminal,
+    printed,
+    run,
+    settings,
+)
 from tests.support.messages import says, wording
 
 pytestmark = pytest.mark.timeout(900)
 nightly = pytest.mark.nightly(part="conformance")
 
-SHARE, LOCAL = "/run/lab/shared/nas", "/var/backups/kvshim"
-SETUP, KEYS = "kvshim setup --for k3s", "/etc/kvshim/backup.key"
-CLIENT = "/etc/rancher/k3s/kvshim"
-ETCDCTL = (
-    f"etcdctl --endpoints=https://127.0.0.1:2379 --cacert={CLIENT}/ca.crt"
-    f" --cert={CLIENT}/client.crt --key={CLIENT}/client.key"
-)
-FILES = "find /run/lab/{etc,var}/upper /var/{lib,backups} /etc/{rancher,default,systemd} -type f"
 RECEIVER = """
 from http.server import BaseHTTPRequestHandler, HTTPServer
 class Handler(BaseHTTPRequestHandler):
@@ -37,26 +42,6 @@ CREDENTIALS = {
     "AWS_ACCESS_KEY_ID": "dummy",
     "AWS_SECRET_ACCESS_KEY": "dummy-secret",
 }
-
-
-def run(machine: Machine, command: str, code: int = 0) -> str:
-    print(f"{machine.name}# {command}")
-    print(output := machine.run(command, code=code))
-    return output
-
-
-def at_terminal(machine: Machine, command: str, *answers: str, code: int = 0) -> str:
-    typed = "".join(f"{answer}\n" for answer in answers)
-    print(output := machine.run(f"script -qec {shlex.quote(command)} /dev/null", typed, code))
-    return output
-
-
-def printed(command: str, output: str) -> list[str]:
-    return [line.strip() for line in re.findall(rf"(?m)^ *kvshim {command} .*", output)]
-
-
-def settings(machine: Machine) -> dict[str, str]:
-    return dict(line.split("=", 1) for line in machine.run("cat /etc/default/kvshim").splitlines())
 
 
 def keys_in(text: str) -> list[str]:

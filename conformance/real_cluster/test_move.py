@@ -137,11 +137,15 @@ def interrupted_moves(lab):
             assert says(said, wording("setup.move_unfinished"))
         if is_switched and not node.succeeds(f"ls {CERTIFICATE[kind]}"):
             time.sleep(10)
+            assert node.succeeds("s=$(kvshim status 2>&1) || [[ $s = *'kvshim setup'* ]]")
             assert not node.succeeds(f"{KUBECTL[kind]} get --raw=/readyz")
         elif point not in AFTER_COMMIT[:3] or lab.notes["cuts power"]:
             write(lab, node)
     with log_in(lab, node) as shell:
-        assert says(set_up(lab, shell, command), wording("setup.move_done"))
+        said = shell.run(command, codes=(0, 5))
+    assert says(said, wording("setup.move_done"))
+    # Three power cuts in a row deserve their warning, until a clean stop.
+    assert said.splitlines()[-1].startswith("OK") or "keeps crashing" in said
     write(lab, node)
 
 

@@ -18,9 +18,11 @@ from kvshim.cluster.membership.duplicate_member import RunRefused, was_refused
 from kvshim.cluster.membership.removal import refuse_removed
 from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.config.service_variables import VARIABLES, is_service_data_dir
-from kvshim.host import service_state
+from kvshim.host import distributions, service_state
+from kvshim.host.distribution import DistributionSettings
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.member_file import KEEP_NAME, MEMBER_NAME, Began, read_member
+from kvshim.store.backend.own_files import STORE, own_files
 from raft.paths import exists
 
 _UNLESS: Final = "unless this cluster was recovered or restored elsewhere"
@@ -32,6 +34,9 @@ def explained(error: NoAnswer, data_dir: Path) -> KvshimError:
     here = own_machine(data_dir)
     if here.pod and here.pod.is_stopped:
         return NoAnswer("the node of this pod is stopped").with_advice([here.start()])
+    if is_service_data_dir(data_dir) and (found := _awaiting_move(data_dir)):
+        finish = Step("finish it", "kvshim setup")
+        return NoAnswer(f"the move of {found.name} to kvshim is not finished").with_advice([finish])
     if is_service_data_dir(data_dir) and service_state.has_systemd() and service_state.is_known():
         return error if service_state.is_active() else _about_service(data_dir)
     if refusal := _recorded_refusal(data_dir):
@@ -40,6 +45,16 @@ def explained(error: NoAnswer, data_dir: Path) -> KvshimError:
         start = Step(f"start it, {_UNLESS}", condition="if it is stopped")
         return error.with_advice([start, _compare(here)])
     return error.with_advice([_compare(here)] if exists(data_dir / MEMBER_NAME) else [])
+
+
+def _awaiting_move(data_dir: Path) -> DistributionSettings | None:
+    """The distribution that has been switched to this directory, before its node has run."""
+    with suppress(KvshimError, OSError):
+        if own_files(data_dir, STORE) and not service_state.is_active():
+            for found in map(distributions.read, distributions.installed(distributions.ROOT)):
+                if found.awaits_certificate and exists(found.plan_file):
+                    return found
+    return None
 
 
 def _about_service(data_dir: Path) -> KvshimError:

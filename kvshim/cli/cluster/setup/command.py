@@ -176,6 +176,7 @@ def _setup(
         return 0
     if move is None:
         return complete(plan, host, has_fetched=bool(member))
+    plan.save_key()
     with unattended(), move.switched():
         return complete(plan, Host.read(plan.config, plan.saved), has_fetched=False, move=move)
 

@@ -122,6 +122,12 @@ class SetupPlan:
         yield from (f"  {env_name(BY_NAME[name])}={text}" for name, text in self.changed.items())
         yield from (f"  {name}=(secret)" for name, text in self.credentials.items() if text)
 
+    def save_key(self) -> None:
+        """Before a long step, so that a repeated command uses the key that the user has saved."""
+        if (text := self.files.get(path := MANAGED_FILES[KEY_FLAG])) is not None:
+            service.make_parent(path)
+            _write_secret(path, text)
+
     def carry_out(self) -> None:
         """Write the files, and start the service, or restart it if it would miss a change.
 

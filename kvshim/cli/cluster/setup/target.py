@@ -97,7 +97,8 @@ class SetupTarget:
             if token:
                 yield "Run `k0s token create --role=controller` on another controller, and save the"
                 yield "token in /etc/k0s/token here (docs/k0s.md#add-and-remove-controllers)."
-                yield "After a restore, follow docs/k0s.md#restore instead, without a token."
+                yield "After a restore, omit the token: put back /var/lib/k0s/pki and k0s.yaml, and"
+                yield f"run `{as_root('kvshim setup')}` again, to renew the copy's certificate."
             yield "Then install and start k0s:"
             yield f"  k0s install controller -c /etc/k0s/k0s.yaml{token}"
             yield f"  {shell('chown', '-R', 'kube-apiserver', folder)}"
@@ -108,7 +109,8 @@ class SetupTarget:
             yield "  controlPlaneEndpoint: HOST:6443"
             yield from kubeadm_settings(folder, [endpoint])
         else:
-            yield "Next, run `kubeadm join --control-plane`, or `kubeadm init` after a restore."
+            yield "Next, run `kubeadm join --control-plane`. After a restore, put back"
+            yield f"/etc/kubernetes/pki, run `{as_root('kvshim setup')}` again, and `kubeadm init`."
 
 
 def _k3s_lines(found: K3sSettings, *, is_empty: bool) -> Iterator[str]:
