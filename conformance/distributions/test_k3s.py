@@ -148,9 +148,9 @@ def test_lost_plan_is_named_and_k3s_cannot_start_empty(boot):
     assert SAVED in check(machine, "writes")
 
     plan = PrintedPlan.saved([machine])
+    machine.run("chmod 755 /run/lab/shared")
     with pytest.raises(AssertionError, match=pattern(wording("setup.key_needs_terminal"))):
         plan.move("start kvshim")
-    machine.run("chmod 777 /run/lab/shared")
     [setup] = re.findall(r"kvshim setup .*", plan.text)
     said = machine.run(f"script -qec '{setup}' /dev/null", "yes\n\n\n")
     assert "encrypted backup" in said

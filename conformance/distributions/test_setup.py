@@ -183,7 +183,7 @@ def test_machine_that_was_set_up_by_mistake_is_told_how_to_join(boot):
     one.run("mkdir /var/nas; mount -t tmpfs tmpfs /var/nas")
     two.run("mkdir /var/nas")
     said = run(one, "kvshim setup --backup-to /var/nas --no-encryption; true")
-    assert says(run(two, printed("setup", said)[0], code=1), wording("setup.not_mounted"))
+    assert says(run(two, printed("setup", said)[0], code=1), wording("setup.lacks_share"))
 
 
 @nightly

@@ -203,9 +203,9 @@ def _keep_lines(plan: SetupPlan, target: SetupTarget, *, is_move: bool) -> Itera
         return
     yield "To restore on new machines, keep these somewhere else:"
     if folder_of(backup.url) == SERVICE_BACKUP_DIR:
-        yield f"  - a copy of {backup.url}, which is lost with this machine"
-        if keep := plan.settings.get("backup-keep"):
-            yield f"    (it restores any moment of the last {keep})"
+        keep = plan.settings.get("backup-keep")
+        points = f"has restore points for {keep}, and " if keep else ""
+        yield f"  - a copy of {backup.url}, which {points}is lost with this machine"
     else:
         credentials = "" if folder_of(backup.url) else ", with its endpoint and credentials"
         yield f"  - the address {backup.url}{credentials}"
