@@ -111,6 +111,7 @@ class WatchService:
                     stream.cancel(request.cancel_request.watch_id)
                 case "progress_request":
                     stream.request_progress()
+                    stream.subscribe_to_progress()
                 case None:
                     pass  # etcd ignores unknown requests
             await stream.outbox.wait_for_capacity()

@@ -32,6 +32,7 @@ from kvshim.store.watch.early_progress import EarlyProgress
 from kvshim.store.watch.interfaces import HistoryStore, WatchedEvent
 from kvshim.store.watch.key_index import Group, KeyIndex
 from kvshim.store.watch.outbox import EventCounts
+from kvshim.store.watch.progress_after_request import ProgressAfterRequest
 from kvshim.store.watch.recent_events import RecentEvents
 from kvshim.store.watch.stale_clients import StaleClients
 from kvshim.store.watch.stream import WatchStream
@@ -79,6 +80,7 @@ class Hub:
         """The stream of each watcher that is not cancelled."""
         self._awaiting_progress: set[WatchStream] = set()
         self._early_progress = EarlyProgress()
+        self._after_request = ProgressAfterRequest()
         self._stale: StaleClients | None = None
         self._closed = False
         self._behind_logged_at = -math.inf
@@ -149,6 +151,8 @@ class Hub:
             for stream in awaiting:
                 stream.request_progress()
         self._early_progress.release(revision)
+        if self._after_request.subscriptions:
+            self._after_request.after_publish(revision, events)
 
     def notify_after_read(self, key: bytes, revision: Revision, call: Call) -> None:
         """Send early progress after `call` has made a linearizable read of `key` at `revision`."""
@@ -248,6 +252,7 @@ class Hub:
         watcher.phase = Phase.CANCELLED
         if (stream := self._stream_of.pop(watcher, None)) is not None:
             self._early_progress.remove(watcher, stream)
+            self._after_request.remove(watcher)
 
     def resume(self, watchers: Iterable[Watcher]) -> None:
         """Continue feeding watchers whose stream has capacity again."""
@@ -261,6 +266,10 @@ class Hub:
     def defer_progress(self, stream: WatchStream) -> None:
         """Repeat a stream's progress request after the next publish."""
         self._awaiting_progress.add(stream)
+
+    def subscribe_to_progress(self, watcher: Watcher, stream: WatchStream) -> None:
+        """Offer a watcher early progress after each publish, for a short time."""
+        self._after_request.subscribe(watcher, stream, self._revision)
 
     def _events_by_range(
         self, events: Sequence[WatchedEvent]

@@ -51,6 +51,8 @@ class StreamHub(Protocol):
 
     def defer_progress(self, stream: WatchStream) -> None: ...
 
+    def subscribe_to_progress(self, watcher: Watcher, stream: WatchStream) -> None: ...
+
 
 class WatchStream:
     """`Hub.open_stream` creates it. Call `close` when the client is gone."""
@@ -126,6 +128,12 @@ class WatchStream:
             self._hub.defer_progress(self)
         else:
             self.outbox.progress(ControlResponse(INVALID_WATCH_ID, revision))
+
+    def subscribe_to_progress(self) -> None:
+        """The client has requested progress: tell its watchers the next revisions too."""
+        for watcher in self._notified.values():
+            if watcher.phase is not Phase.CANCELLED and watcher.spec.wants_early_progress:
+                self._hub.subscribe_to_progress(watcher, self)
 
     def offer_early_progress(self, watcher: Watcher) -> None:
         """Tell a watcher the hub's revision, once, if it is exactly there and still permitted."""

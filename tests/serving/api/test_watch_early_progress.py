@@ -1,4 +1,4 @@
-"""A linearizable read of a watched prefix is followed by a progress notification."""
+"""Progress notifications follow a linearizable read of a watched prefix, and a progress request."""
 
 from contextlib import closing
 
@@ -15,7 +15,7 @@ from tests.serving.api.users import (
     auth,
     login,
 )
-from tests.support.early_progress import require_early_progress
+from tests.support.early_progress import require_early_progress, require_progress_after_request
 from tests.support.grpc_client import prefix_end
 
 pytestmark = pytest.mark.kvshim_only
@@ -29,6 +29,10 @@ def require_no_progress(stream):
 
 def test_linearizable_read_is_followed_by_progress(etcd, prefix):
     require_early_progress(etcd, etcd, prefix + b"pods")
+
+
+def test_progress_request_is_followed_by_progress(etcd, prefix):
+    require_progress_after_request(etcd, etcd, prefix + b"pods")
 
 
 def test_serializable_read_and_list_are_not_followed_by_progress(etcd, stream, prefix):

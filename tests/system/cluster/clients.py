@@ -2,7 +2,8 @@
 
 No client sends a request twice. A call without an answer is recorded as perhaps done, and the
 client continues at the next endpoint with another value. A watcher continues after the last
-revision that it received. Some gets read the prefix itself, which causes early progress.
+revision that it received. Some gets read the prefix itself, and some watchers request progress.
+Both cause early progress.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ PREFIX = b"/cluster/"
 REGISTERS = 6
 CALL_SECONDS = 3.0
 BACKOFF_SECONDS = 0.02
+PROGRESS_SECONDS = 0.1
 WATCH_SETTLE_SECONDS = 20.0
 JOIN_SECONDS_MAX = 15.0
 HAS_LEADER = (("hasleader", "true"),)
@@ -163,10 +165,11 @@ class Watcher:
 
     def __init__(self, number: int, targets: Sequence[str], start_revision: int = 2) -> None:
         self.number = number
+        self.requests_progress = number % 3 != 0
         self.events: list[Event] = []
         self.resumed = 0
         self.promises = 0
-        """Progress notifications: no event up to their revision may follow on the stream."""
+        """Progress notifications that answer no request. No event up to a promise may follow it."""
         self._promised = 0
         self.problem = ""
         self._next = start_revision
@@ -213,7 +216,8 @@ class Watcher:
 
         def requests() -> Iterator[pb.WatchRequest]:
             yield pb.WatchRequest(create_request=create)
-            over.wait()
+            while not over.wait(PROGRESS_SECONDS if self.requests_progress else None):
+                yield pb.WatchRequest(progress_request=pb.WatchProgressRequest())
 
         method = self._endpoints.channel.stream_stream(
             "/etcdserverpb.Watch/Watch",
@@ -254,7 +258,7 @@ class Watcher:
                 self.problem = f"revision {first} came after progress up to {self._promised}"
             self._next = response.events[-1].kv.mod_revision + 1
         elif not response.created:
-            self.promises += 1
+            self.promises += response.watch_id != -1
             self._promised = max(self._promised, response.header.revision)
 
 

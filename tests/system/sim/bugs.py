@@ -12,13 +12,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from kvshim.base.types import LeaseID
+from kvshim.base.types import LeaseID, Revision
 from kvshim.cluster.leases.lessor import Lessor
 from kvshim.store.watch.catchup import HistorySlice
 from kvshim.store.watch.hub import Hub
 from kvshim.store.watch.outbox import ControlResponse
 from kvshim.store.watch.stream import WatchStream
-from kvshim.store.watch.watcher import INVALID_WATCH_ID, Watcher
+from kvshim.store.watch.watcher import INVALID_WATCH_ID, Phase, Watcher
 from raft.core import Entry, HardState, Proposal, election, forwarding, read_index, replication
 from raft.core import membership as membership_rules
 from raft.core.log import Log
@@ -325,6 +325,18 @@ def notify_watchers_that_catch_up() -> list[Patch]:
     return [(WatchStream, "offer_early_progress", offer_early_progress)]
 
 
+def notify_subscribers_before_their_events() -> list[Patch]:
+    right = Hub.publish
+
+    def publish(hub: Hub, revision: Revision, *batch: Any) -> None:
+        for watcher, subscription in hub._after_request.subscriptions.items():
+            if watcher.phase is Phase.SYNCED:
+                subscription.stream.outbox.progress(ControlResponse(watcher.id, revision))
+        right(hub, revision, *batch)
+
+    return [(Hub, "publish", publish)]
+
+
 BUGS = (
     Bug(
         "commit entries of older terms by counting replicas",
@@ -482,6 +494,14 @@ BUGS = (
         "send early progress to a watcher that catches up",
         "progress follows its events",
         notify_watchers_that_catch_up,
+        "comes after the promise",
+        Profile.MIXED,
+        full_stack=True,
+    ),
+    Bug(
+        "send progress after a request before the batch's events",
+        "progress follows its events",
+        notify_subscribers_before_their_events,
         "comes after the promise",
         Profile.MIXED,
         full_stack=True,

@@ -2,7 +2,7 @@
 
 Each client watches some of the keys on one stream, at any member. It changes members at random, or
 when its member dies, and resumes behind the last revision that it was sent or promised. It may be
-slow, may ask for fragments and for progress, and reads its prefix to get early progress. If a
+slow, may ask for fragments and for progress, and reads its prefix; both cause early progress. If a
 compaction overtakes it, it starts again, and its history has a gap there and nowhere else.
 """
 
@@ -210,13 +210,17 @@ class Watcher:
             server.spawn(self._read_prefix(server, stream))
 
     async def _read_prefix(self, server: Server, stream: Stream) -> None:
-        """Read as KV does: at once, while the watcher may catch up, and then less often."""
+        """Read as KV does: at once, while the watcher may catch up, and then less often.
+
+        A progress request follows each read, as from kube-apiserver.
+        """
         hub = server.delivery.hub
         for pause_seconds in READ_PAUSES_SECONDS:
             await asyncio.sleep(pause_seconds)
             with suppress(RequestError):
                 await server.delivery.reader.linearizable()
                 hub.notify_after_read(self.keys.start, hub.present_revision, cast(Any, stream))
+            stream.requests.put_nowait(PROGRESS)
 
     async def _serve(self, server: Server, stream: Stream) -> None:
         with suppress(RequestError):
