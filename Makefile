@@ -612,7 +612,7 @@ bench-backups: $(SETUP) $(TESTED) ## measure the cost of a day, a week and a yea
 bench-cold: $(SETUP) $(TESTED) programs/etcd ## count the reads and CPU time of each job on a store that exceeds the page cache (needs root): make bench-cold BENCH='--mib 600 --only list'
 	$(AS_TESTED) $(BIN)/python -m bench.cold $(BENCH)
 
-bench-instructions: $(SETUP) $(COMPILED) ## count the instructions of requests, and compare them with the previous release's (needs valgrind)
+bench-instructions: $(SETUP) $(COMPILED) ## compare the instructions of requests and a node's memory with the previous release's (needs valgrind)
 	$(BIN)/python -m bench.instructions $(BENCH)
 
 bench-slow-disks: $(SETUP) $(TESTED) ## compare elections and failover with etcd's when syncs take up to 2 s; needs strace

@@ -1,1 +1,1 @@
-"""Counts the instructions of each kind of request, which a busy machine does not change."""
+"""Measures what a busy machine does not change: instructions of requests, and memory at rest."""

@@ -30,8 +30,10 @@ NEEDLESS = {
     "google.protobuf.json_format": "the JSON gateway",
     "grpc": "--transport=grpcio",
     "jwt": "--auth-token=jwt",
+    "kvshim.cli.cluster.setup": "kvshim setup",
     "kvshim.former_paths": "programs that import the module paths of 0.3.0",
     "kvshim.inspection.kubernetes": "the commands that look inside the store",
+    "kvshim.migration": "the move from K3s, k0s or MicroK8s",
     "kvshim.notifications.notifier": "--notify-file and --heartbeat-url-file",
     "kvshim.store.backend.kept_files": "repairs",
     "kvshim.recovery.offline.recovery": "kvshim recover",
@@ -103,6 +105,14 @@ def test_first_node_that_makes_its_ca(tmp_path: Path, nodes: list[Node], needles
     node.start()
     wait_for(node, LogEvent.READY)
     assert (node.data / "pki" / "ca.key").exists()
+    assert needless(node) == set()
+
+
+@pytest.mark.ci
+def test_node_that_setup_has_made(tmp_path: Path, nodes: list[Node], needless: Needless):
+    nodes.append(node := Node(tmp_path, "first", "--setup-for=k3s"))
+    node.start()
+    wait_for(node, LogEvent.READY)
     assert needless(node) == set()
 
 
