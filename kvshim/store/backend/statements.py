@@ -156,7 +156,8 @@ _NAMED_AT: Final = f"""LEFT JOIN history v ON v.id = {_VERSION_AT}
 
 # `LIMIT -1` keeps SQLite from dropping the inner ORDER BY, which merges the two halves by key as
 # they are read. Sorted outside instead, a page would cost the whole range.
-_AT: Final = f"FROM ({_LIVES} ORDER BY key LIMIT -1) l {_NAMED_AT} LIMIT ?4"
+_ALL_AT: Final = f"FROM ({_LIVES} ORDER BY key LIMIT -1) l {_NAMED_AT}"
+_AT: Final = f"{_ALL_AT} LIMIT ?4"
 
 GET_PAIR_AT: Final = f"""SELECT {_PIECES}, ifnull(v.id, l.id)
     FROM ({_LIVES.replace(":range", "key = ?1")}) l {_NAMED_AT}"""
@@ -172,9 +173,8 @@ ROWS_AT: Final = _rows_at(_VALUE)
 # With the length in place of the value. Only its encoded pair confirms an older version.
 BARE_AT: Final = _rows_at(_LENGTH)
 
-CHUNK_AT: Final = Ranged.of(
-    f"SELECT {_JOINED} FROM (SELECT v.head, v.value, v.tail, v.crc {_AT}) v"
-)
+# As `LIVE_CHUNK`. A list under writes reads all but its first chunk by this.
+CHUNK_AT: Final = Ranged.of(f"SELECT {_JOINED} {_ALL_AT}")
 
 # `length` of a BLOB column reads no byte of its value. The halves are merged as in `_AT`.
 EXTENT_AT: Final = Ranged.of(f"""SELECT coalesce(sum(CASE WHEN id <= ?3 THEN size ELSE

@@ -296,7 +296,7 @@ class ReadView:
 
     def _verified_pairs(self, keys: KeyRange, at: Revision) -> bytes:
         statement = sql.LIVE_CHUNK if at >= self.revision else sql.CHUNK_AT
-        row = self._session.one(*statement.bind(keys, last_id(at), -1))
+        row = self._session.one(*statement.bind(keys, last_id(at)))
         assert row is not None
         pairs: bytes = row[0] or b""
         if sum_of_checksums(pairs) == row[1]:

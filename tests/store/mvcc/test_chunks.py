@@ -9,8 +9,10 @@ import pytest
 
 from kvshim.base.types import KeyRange, LeaseID, Revision
 from kvshim.store.backend import statements as sql
+from kvshim.store.backend.version_ids import last_id
 from kvshim.store.mvcc import view
 from kvshim.store.mvcc.ranges import execute_range
+from kvshim.store.mvcc.row_check import sum_of_checksums
 from tests.store.mvcc.conftest import Driver
 from tests.support.plain_requests import ranged
 
@@ -81,6 +83,27 @@ def test_chunk_query_walks_keys_in_order(driver: Driver) -> None:
         "SEARCH k USING PRIMARY KEY (key>? AND key<?)",
         "SEARCH v USING INTEGER PRIMARY KEY (rowid=?) LEFT-JOIN",
     ]
+
+
+@pytest.mark.parametrize("end", [b"kez", None])
+def test_chunk_of_an_older_revision_keeps_its_order_among_ended_lives(
+    driver: Driver, shuffled: list[bytes], end: bytes | None
+) -> None:
+    keys = KeyRange(b"key", end)
+    with driver.store.read() as view:
+        at = view.revision
+        expected = view.pairs(keys, at)
+    with driver.store.write() as batch:
+        txn = batch.begin()
+        for key in shuffled[::3]:
+            txn.delete_range(KeyRange.of(key, b""), lambda _: None)
+        for key in shuffled[::2]:
+            txn.put(key, b"later", LeaseID(0))
+        txn.finish()
+    with driver.store.read() as view:
+        statement = sql.CHUNK_AT.bind(keys, last_id(at))
+        ((pairs, checksums),) = view.rows(*statement)  # `pairs` would hide a wrong sum
+    assert (pairs, checksums) == (expected, sum_of_checksums(expected))
 
 
 @pytest.mark.parametrize("keys_only", [False, True])
