@@ -16,8 +16,8 @@ from kvshim.store.watch.interfaces import WatchedEvent
 from kvshim.store.watch.stream import WatchStream
 from kvshim.store.watch.watcher import Watcher
 
-SUBSCRIPTION_SECONDS: Final = 0.2
-"""Twice kube-apiserver's pause between requests. After that pause it asks again without delay."""
+SUBSCRIPTION_SECONDS: Final = 0.11
+"""kube-apiserver's pause between requests, with a margin. After it, a read causes a new request."""
 
 SUBSCRIPTIONS_MAX: Final = 16
 

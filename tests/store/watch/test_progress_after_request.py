@@ -48,7 +48,7 @@ async def test_each_revision_is_told_at_once_while_an_api_server_cannot_ask_agai
     node: Node,
 ) -> None:
     client = await subscribed(node)
-    for revision in range(2, 13):
+    for revision in range(2, 12):
         await asyncio.sleep(API_SERVER_PAUSE_SECONDS / 10)
         node.put(b"/nodes/a")
         written_at = now()
