@@ -101,6 +101,8 @@ class Stream:
             if watch_id == ALL_WATCHERS:
                 self.progress = response
             else:  # only kvshim sends early progress, and it says nothing about other watchers
+                if response.header.revision <= self._promised.get(watch_id, 0):
+                    items.append(f"progress {response.header.revision} a second time, or late")
                 self._promised[watch_id] = response.header.revision
             return
         if response.canceled:
