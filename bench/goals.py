@@ -178,6 +178,8 @@ FIGURES: Sequence[Figure] = (
     _low("waits", "waits_list_ms", "mean time of a consistent LIST, ms", 1, _ratio(0.15)),
     _low("waits", "waits_apply_seconds", "kubectl apply of new objects, s"),
     _low("waits", "waits_reapply_seconds", "kubectl apply of changed objects, s"),
+    _low("waits3", "waits3_get_ms", "three endpoints: mean time of a GET, ms", 1, _ratio(0.1)),
+    _low("waits3", "waits3_list_ms", "three endpoints: mean time of a LIST, ms", 1, _ratio(0.1)),
     _rate("load", "create_per_second", "creates a second", _ratio(1.3)),
     _rate("load", "update_per_second", "updates a second", _ratio(1.3)),
     _rate("load", "delete_per_second", "deletes a second", _ratio(1.3)),

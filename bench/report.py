@@ -24,6 +24,7 @@ _SIZES = {
     "kube3 burst": "Kubernetes {kubernetes}, {kube_nodes:,} nodes and {kube_pods:,} pods",
     "kube1": "Kubernetes {kubernetes}, one node",
     "waits": "{read_seconds:g} s of each kind of read, {applied_objects:,} applied objects",
+    "waits3": "{read_seconds:g} s of each kind of read",
     "cpu": "{listed_keys:,} objects of {value_bytes:,} bytes",
     "large lag start": "{large_objects:,} objects of {value_bytes:,} bytes",
     "idle calm": "no objects",

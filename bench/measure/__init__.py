@@ -43,6 +43,7 @@ MEASUREMENTS: tuple[Measurement, ...] = (
     kubernetes.BURST,
     kubernetes.KUBE1,
     waits.WAITS,
+    waits.WAITS3,
     inspection.INSPECT,
     inspection.TENFOLD,
     long_load.HOUR,

@@ -45,7 +45,33 @@ def waits(scale: Scale, contenders: Sequence[Contender], directory: Path) -> lis
 
 
 def _waits(scale: Scale, contender: Contender, home: Path) -> Outcome:
-    with running(contender, 1, home) as store, ExitStack() as stack:
+    with _api_server(contender, 1, home) as apiserver, _renewing(apiserver) as revisions:
+        began = time.monotonic()
+        reads = _reads(apiserver, revisions, round(scale.read_seconds * READS_PER_SECOND))
+        first = _apply(apiserver, scale.applied_objects, "first", "created")
+        second = _apply(apiserver, scale.applied_objects, "second", "configured")
+        writes_per_second = len(revisions) / (time.monotonic() - began)
+    figures = {f"waits_{name}": statistics.mean(times_ms) for name, times_ms in reads.items()}
+    figures |= {"waits_apply_seconds": first, "waits_reapply_seconds": second}
+    return Outcome(figures, {"reads": reads, "writes_per_second": writes_per_second})
+
+
+def waits_of_three(scale: Scale, contenders: Sequence[Contender], directory: Path) -> list[Outcome]:
+    """Time GETs and consistent LISTs of an API server that has the endpoints of three members."""
+    build.build(API_SERVER)
+    return [_waits_of_three(scale, each, directory / each.name) for each in contenders]
+
+
+def _waits_of_three(scale: Scale, contender: Contender, home: Path) -> Outcome:
+    with _api_server(contender, 3, home) as apiserver, _renewing(apiserver) as revisions:
+        reads = _reads(apiserver, revisions, round(scale.read_seconds * READS_PER_SECOND))
+    figures = {f"waits3_{name}": statistics.mean(times_ms) for name, times_ms in reads.items()}
+    return Outcome(figures, {"reads": reads})
+
+
+@contextmanager
+def _api_server(contender: Contender, members: int, home: Path) -> Iterator[ApiServer]:
+    with running(contender, members, home) as store, ExitStack() as stack:
         apiserver = ApiServer(
             Endpoints(store.client_urls, store.tls),
             home / "kubernetes",
@@ -54,15 +80,7 @@ def _waits(scale: Scale, contender: Contender, home: Path) -> Outcome:
         )
         stack.callback(apiserver.kill)
         apiserver.start(SECONDS_MAX)
-        with _renewing(apiserver) as revisions:
-            began = time.monotonic()
-            reads = _reads(apiserver, revisions, round(scale.read_seconds * READS_PER_SECOND))
-            first = _apply(apiserver, scale.applied_objects, "first", "created")
-            second = _apply(apiserver, scale.applied_objects, "second", "configured")
-            writes_per_second = len(revisions) / (time.monotonic() - began)
-    figures = {name: statistics.mean(times_ms) for name, times_ms in reads.items()}
-    figures |= {"waits_apply_seconds": first, "waits_reapply_seconds": second}
-    return Outcome(figures, {"reads": reads, "writes_per_second": writes_per_second})
+        yield apiserver
 
 
 def _revision(of: Object) -> int:
@@ -94,7 +112,7 @@ def _renewing(apiserver: ApiServer) -> Iterator[Sequence[int]]:
 
 
 def _reads(apiserver: ApiServer, revisions: Sequence[int], count: int) -> dict[str, list[float]]:
-    """Return the milliseconds of each GET and each LIST, by figure."""
+    """Return the milliseconds of each GET and each LIST, by the end of the figure's name."""
     with apiserver.client() as api:
         stored = [
             api.create(CONFIG_MAPS, {"metadata": {"name": f"read-{n}"}, "data": {"a": "x" * 1024}})
@@ -114,8 +132,8 @@ def _reads(apiserver: ApiServer, revisions: Sequence[int], count: int) -> dict[s
             raise LoadError("a LIST did not return the stored objects")
 
     times = {
-        "waits_get_ms": _timed(apiserver, get, count),
-        "waits_list_ms": _timed(apiserver, list_all, count),
+        "get_ms": _timed(apiserver, get, count),
+        "list_ms": _timed(apiserver, list_all, count),
     }
     # A read that bypasses the watch cache does not wait, and would make any store look fast.
     cached = apiserver.metric_sum(
@@ -180,3 +198,4 @@ def _apply(apiserver: ApiServer, count: int, release: str, result: str) -> float
 
 
 WAITS = Measurement("waits", "reads and kubectl apply under Kubernetes 1.38", SideBySide(waits))
+WAITS3 = Measurement("waits3", "the same reads with three endpoints", SideBySide(waits_of_three))
