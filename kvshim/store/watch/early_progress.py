@@ -56,6 +56,8 @@ class EarlyProgress:
         for watcher, stream in self._candidates(key, peer):
             if watcher.keys.start not in (key, key + b"/"):
                 continue
+            if stream.peer == peer:
+                stream.note_read()
             if revision <= published:
                 stream.offer_early_progress(watcher)
             else:

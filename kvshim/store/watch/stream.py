@@ -8,6 +8,7 @@ progress are those of etcd 3.7, which has no early progress.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final, Protocol
@@ -24,6 +25,12 @@ once more."""
 
 _EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 _DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
+
+READ_TO_REQUEST_SECONDS: Final = 0.025
+"""A progress request this soon after a read is taken to be for that read."""
+
+ONE_ENDPOINT_REQUESTS: Final = 5
+"""So many such requests in a row show that the client reads only here (ADR 0073)."""
 
 
 class StreamHub(Protocol):
@@ -65,6 +72,8 @@ class WatchStream:
         self._notified: dict[int, Watcher] = {}  # watchers with periodic progress
         self._parked: OrderedDict[Watcher, None] = OrderedDict()
         self._next_id = 0
+        self._read_at = -math.inf
+        self._requests_after_reads = 0  # in a row
         self._watcher_bytes = 0
         self._interval = progress_interval
         self._timer = self._loop.call_later(progress_interval, self._tick)
@@ -129,8 +138,20 @@ class WatchStream:
         else:
             self.outbox.progress(ControlResponse(INVALID_WATCH_ID, revision))
 
+    def note_read(self) -> None:
+        """Note that the client has read a watched prefix's key on this connection."""
+        self._read_at = self._loop.time()
+
     def subscribe_to_progress(self) -> None:
-        """The client has requested progress: tell its watchers the next revisions too."""
+        """The client has requested progress: tell its watchers the next revisions too.
+
+        A client whose requests always follow a read here has no other endpoint. The notifications
+        after its reads are enough.
+        """
+        follows_read = self._loop.time() - self._read_at < READ_TO_REQUEST_SECONDS
+        self._requests_after_reads = self._requests_after_reads + 1 if follows_read else 0
+        if self._requests_after_reads >= ONE_ENDPOINT_REQUESTS:
+            return
         for watcher in self._notified.values():
             if watcher.phase is not Phase.CANCELLED and watcher.spec.wants_early_progress:
                 self._hub.subscribe_to_progress(watcher, self)

@@ -20,6 +20,7 @@ from tests.store.watch.progress import PODS, notified, open_stream, progress, re
 API_SERVER_PAUSE_SECONDS = 0.1
 SPEC = WatchSpec(PODS, progress_notify=True)
 NOTIFICATIONS_APART_SECONDS = 0.005
+REQUESTS_IN_A_ROW = 5
 WATCHERS_MAX = 16
 
 virtual_time = pytest.mark.virtual_time
@@ -245,3 +246,37 @@ async def test_ended_watchers_keep_no_subscription(node: Node) -> None:
     compacted.subscribe_to_progress()  # it keeps the watcher until its client cancels that
     assert not node.hub._after_request.subscriptions
     assert notified(cancelled) == notified(compacted) == []
+
+
+async def ask_after_reads(node: Node, client: Client, *, peer: str, late_seconds: float) -> None:
+    """Read and then request progress, as often as shows that the client has one endpoint."""
+    for _ in range(REQUESTS_IN_A_ROW):
+        await asyncio.sleep(2 * SUBSCRIPTION_SECONDS)
+        revision = node.hub.revision + 1
+        node.put(b"/nodes/a")
+        read(node, peer=peer)
+        assert await progress(client) == revision
+        await asyncio.sleep(late_seconds)
+        await request(client)
+
+
+@virtual_time
+async def test_client_whose_reads_all_come_here_gets_nothing_extra(node: Node) -> None:
+    client = await watching(node)
+    await ask_after_reads(node, client, peer="test", late_seconds=0.002)
+    node.put(b"/nodes/a")
+    await client.silent()
+    await request(client)  # so one of its reads has gone to another member
+    node.put(b"/nodes/a")
+    assert await progress(client) == node.hub.revision
+
+
+@virtual_time
+@pytest.mark.parametrize(("peer", "late_seconds"), [("another", 0.002), ("test", 0.05)])
+async def test_other_reads_do_not_end_the_notifications(
+    node: Node, peer: str, late_seconds: float
+) -> None:
+    client = await watching(node)
+    await ask_after_reads(node, client, peer=peer, late_seconds=late_seconds)
+    node.put(b"/nodes/a")
+    assert await progress(client) == node.hub.revision
