@@ -114,9 +114,12 @@ def _with_advice(cause: Cause, reported: Sequence[Cause]) -> Cause:
     """The cause, with the advice of a reported cause that explains it or must come first."""
     may_be_damage = cause.code in (StatusCode.CORRUPT, StatusCode.LEADER_SILENT)
     for reason in reported:
-        if reason.code == _RESOLVED_FIRST.get(cause.code):
-            return cause.with_advice([Step(f"note that {reason.text}"), *reason.plan])
         is_same_member = reason.member_id == cause.member_id
+        if reason.code == _RESOLVED_FIRST.get(cause.code):
+            is_printed_first = reason.code == StatusCode.FILES_LOST and is_same_member
+            if is_printed_first and reason.severity is Severity.CRITICAL:
+                return cause.with_advice(reason.plan)
+            return cause.with_advice([Step(f"note that {reason.text}"), *reason.plan])
         if may_be_damage and is_same_member and reason.code == StatusCode.STORE_DAMAGED:
             return cause.with_advice(reason.plan)
     return with_link_advice(cause, reported)

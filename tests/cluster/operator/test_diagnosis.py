@@ -178,6 +178,14 @@ def test_lost_files_are_saved_before_the_restart_with_a_larger_quota(alarms) -> 
     assert found.causes[0].plan[-1] == lost.plan[-1]
 
 
+def test_full_store_in_a_deleted_directory_has_one_list_of_steps() -> None:
+    """Status prints equal advice of consecutive causes once."""
+    lost = StatusCode.FILES_LOST.cause("a lost files", "save them", 1, severity=Severity.CRITICAL)
+    found = diagnose(facts(members(True), alarms=[(1, rpc_pb2.NOSPACE)]), [lost])
+    assert codes(found)[:2] == ["files-lost", "nospace"]
+    assert found.causes[1].advice_lines == lost.advice_lines
+
+
 @pytest.mark.parametrize("gone", [3, 9], ids=["not reached", "removed"])
 def test_alarm_of_a_lost_member_advises_to_disarm(gone: int) -> None:
     found = diagnose(facts(members(True, True, False), alarms=[(gone, rpc_pb2.NOSPACE)]))
