@@ -8,8 +8,10 @@ compares the member with the others and with the backups (`kvshim.cluster.operat
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing, nullcontext
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import click
@@ -78,6 +80,17 @@ from kvshim.store.salvage.report import Report
 from raft.paths import exists
 
 
+@dataclass(frozen=True, slots=True)
+class _Options:
+    """The options of --from-this-node."""
+
+    backup_dir: Path | None
+    new_ca: bool
+    accepts_loss: bool
+    allows_running: bool
+    yes: bool
+
+
 @click_command("recover")
 @click.option(
     "--from-this-node", is_flag=True, help="Create the new cluster from this node's data."
@@ -140,11 +153,8 @@ def run(
             f"{_if_service_lost(data_dir)}"
         )
     use_service_credentials(data_dir)
-    with (
-        access_advice(data_dir),
-        closing(_open_stopped(data_dir)) as directory,
-        ExitStack() as drafts,
-    ):
+    options = _Options(backup_dir, new_ca, accept_data_loss, allow_running or accept_data_loss, yes)
+    with access_advice(data_dir), closing(_open_stopped(data_dir)) as directory:
         facts = gather(directory)
         if (plan := facts.committed_plan) is not None:
             _resume(directory, plan, finishes=from_this_node)
@@ -160,30 +170,14 @@ def run(
             return
         if isinstance(found, DataLost):
             raise RecoverError(found.finding).with_advice(procedure.refusal_advice(found))
-        if not accept_data_loss:
-            refuse_if_damaged(local, procedure)
         keeps_cluster = is_sole_member(facts, found) and not new_ca and not local.damaged
-        is_allowed = allow_running or accept_data_loss
-        signs = [] if keeps_cluster else _signs(local, procedure, is_allowed=is_allowed, yes=yes)
-        if not accept_data_loss:
-            refuse_if_behind(procedure)
-        for clause in compared.unchecked:
-            say(f"Warning: {clause}.")
+        signs = _check(local, procedure, options, keeps_cluster=keeps_cluster)
         if keeps_cluster:
             _recover_sole_member(directory, facts, found, yes=yes)
             return
         ca = why_new_ca(Pki.of(data_dir), requested=new_ca) if found.has_own_ca else ""
-        backups, draft = backup_dir or data_dir / BACKUPS_NAME, None
-        if local.damaged:
-            draft = drafts.enter_context(salvaged_member(directory, found, local.damaged, backups))
-        _show_plan(facts, found, compared, ca, signs)
-        if draft:
-            say_price(draft.report, draft.losses())
-        if not yes:
-            confirm()
-        if draft:
-            say_access(draft, own_machine(data_dir, NodeSetup.recorded(data_dir)))
-        plan = recover(directory, found, backups, _print_wrapped, new_ca=new_ca, salvaged=draft)
+        show_plan = partial(_show_plan, facts, found, compared, ca, signs)
+        plan = _make_cluster(directory, found, local.damaged, options, show_plan)
     name_losses(plan)
     if compared.is_pair or found.has_tie_breaker:
         say(*AFTER_A_PAIR)
@@ -194,20 +188,55 @@ def run(
         _print_client_steps(data_dir)
 
 
+def _check(
+    local: LocalData, procedure: RecoveryProcedure, options: _Options, *, keeps_cluster: bool
+) -> list[str]:
+    """Refuse a loss that was not accepted. Returns the signs of life that were overridden."""
+    if not options.accepts_loss:
+        refuse_if_damaged(local, procedure)
+    signs = [] if keeps_cluster else _signs(local, procedure, options)
+    if not options.accepts_loss:
+        refuse_if_behind(procedure)
+    for clause in procedure.data.unchecked:
+        say(f"Warning: {clause}.")
+    return signs
+
+
+def _make_cluster(
+    directory: DataDir,
+    found: OfflineMember,
+    damaged: DamagedStore | None,
+    options: _Options,
+    show_plan: Callable[[], None],
+) -> RecoveryPlan:
+    """Show the plan with what a damaged store loses, ask, and make the new cluster."""
+    backups = options.backup_dir or directory.path / BACKUPS_NAME
+    salvage = salvaged_member(directory, found, damaged, backups) if damaged else nullcontext()
+    with salvage as draft:
+        show_plan()
+        if draft:
+            say_price(draft.report, draft.losses())
+        if not options.yes:
+            confirm()
+        if draft:
+            say_access(draft, own_machine(directory.path, NodeSetup.recorded(directory.path)))
+        return recover(
+            directory, found, backups, _print_wrapped, new_ca=options.new_ca, salvaged=draft
+        )
+
+
 def _compare(local: LocalData, *, tries_backups: bool) -> DataComparison:
     setup = NodeSetup.recorded(local.path)
     compared = compare_now(local, setup)
     return with_tried_backups(compared, setup) if tries_backups else compared
 
 
-def _signs(
-    local: LocalData, procedure: RecoveryProcedure, *, is_allowed: bool, yes: bool
-) -> list[str]:
+def _signs(local: LocalData, procedure: RecoveryProcedure, options: _Options) -> list[str]:
     """The signs of life that the operator has overridden. Raises `RecoverError` for others."""
-    if is_allowed and yes:  # nobody would act on the result of watching the backups
+    if options.allows_running and options.yes:  # nobody would act on what the backups show
         return list(signs_of_members(local, procedure.data))
     signs = signs_of_life(local, procedure.data, say)
-    if signs and not is_allowed:
+    if signs and not options.allows_running:
         raise still_running(signs, procedure.data, procedure.advice())
     return signs
 

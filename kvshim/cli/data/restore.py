@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -81,6 +82,22 @@ from kvshim.recovery.offline.restored_member import (
 from kvshim.recovery.offline.second_writer import ALLOW_RUNNING, RestoreSource
 from kvshim.store.backend.datadir import RAFT_NAME
 from raft.paths import exists, is_file
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Request:
+    """The options of a restore that is not guided."""
+
+    source: str
+    choice: Choice
+    address: Url | None
+    member: str
+    flags: tuple[str, ...]
+    replaces: bool
+    allows_running: bool
+    rehearses: bool
+    starts: bool
+    yes: bool
 
 
 def _read_stdin(
@@ -202,52 +219,56 @@ def run(
         raise CommandUsageError(f"missing --from: pass the backups or the snapshot{hint}")
     if data_dir is None and not dry_run:
         raise CommandUsageError(f"missing --data-dir: pass a new directory to restore into{hint}")
-    if replaces and start:
+    request = _Request(
+        source=source,
+        choice=choice,
+        address=own_address,
+        member=member,
+        flags=flags,
+        replaces=replaces,
+        allows_running=allow_running,
+        rehearses=rehearse,
+        starts=start,
+        yes=yes,
+    )
+    return _restore_or_preview(request, data_dir, dry_run=dry_run)
+
+
+def _restore_or_preview(request: _Request, data_dir: Path | None, *, dry_run: bool) -> int:
+    """Find the kind of the source, refuse the options that do not suit it, and restore it."""
+    source, choice, replaces = request.source, request.choice, request.replaces
+    if replaces and request.starts:
         raise CommandUsageError(
             "--replace with --start would discard the data at every restart: omit --start"
         )
-    if replaces and rehearse:
+    if replaces and request.rehearses:
         raise CommandUsageError("a rehearsal never replaces data: omit --replace")
-    in_place = _check_folders(source, data_dir, member, replaces=replaces)
-    file = _store_file(source)
-    previews = dry_run and replaces and data_dir is not None
-    if file is not None and ((dry_run and not previews) or address or choice.selects):
-        raise CommandUsageError(
-            f"{file} is a snapshot of a single point in time: only --data-dir, --rehearse, --start"
-            " and node flags apply to it"
-        )
-    if file is not None and choice.key_file is not None:
-        say(f"The key file is not used, because {file} is not an encrypted backup.")
+    in_place = _check_folders(source, data_dir, request.member, replaces=replaces)
+    replaced = data_dir if replaces else None
+    if (file := _store_file(source)) is not None:
+        if (dry_run and replaced is None) or request.address or choice.selects:
+            raise CommandUsageError(
+                f"{file} is a snapshot of a single point in time: only --data-dir, --rehearse,"
+                " --start and node flags apply to it"
+            )
+        if choice.key_file is not None:
+            say(f"The key file is not used, because {file} is not an encrypted backup.")
     if dry_run or data_dir is None:
-        _dry_run(source, file, choice, data_dir if replaces else None)
+        _dry_run(source, file, choice, replaced)
         return 0
-    if rehearse:
-        node = _rehearse(source, file, choice, own_address, rehearsal_flags(flags, data_dir))
-        say(*start_lines(node, starts=start), *rehearsal_lines(node))
-        return _start(node) if start else 0
-    node = as_sole_member(given_flags(flags, data_dir, starts=start))
-    if in_place:
-        request = InPlaceRequest(member, allow_running, replaces=True)
-        options = import_data.restore_options(accepts_loss=choice.point.allow_missing)
-        converted = import_data.convert_in_place(data_dir, request, options)
-        _say_snapshot_steps(node, starts=False)
-        say(*import_data.way_back_lines(converted))
-        return 0
-    backups = RestoreSource(source, choice.point.cluster) if file is None else None
-    target = (
-        replacing(data_dir, say, backups, allows_running=allow_running)
-        if replaces
-        else nullcontext(node.config.data_dir)
-    )
-    if file is not None:
-        with target as path:
-            lossy = choice.point.allow_missing
-            load = partial(import_data.import_file, data_dir=path, accepts_loss=lossy)
-            restore_file(file, node.config.data_dir, path, load, accepts_loss=lossy, yes=yes)
-        _say_snapshot_steps(node, starts=start)
+    if request.rehearses:
+        node = _rehearse(request, file, rehearsal_flags(request.flags, data_dir))
+        say(*start_lines(node, starts=request.starts), *rehearsal_lines(node))
     else:
-        node = _restore_backup(source, choice, own_address, node, target, starts=start)
-    return _start(node) if start else 0
+        node = as_sole_member(given_flags(request.flags, data_dir, starts=request.starts))
+        if in_place:
+            _convert_etcd(request, data_dir, node)
+            return 0
+        if file is not None:
+            _restore_snapshot(request, file, data_dir, node)
+        else:
+            node = _restore_backup(request, data_dir, node)
+    return _start(node) if request.starts else 0
 
 
 def _sudo_hint() -> str:
@@ -285,19 +306,39 @@ def _say_snapshot_steps(node: NodeFlags, *, starts: bool) -> None:
     say(*(managed or by_hand_lines(node, None, starts=starts)))
 
 
-def _restore_backup(
-    source: str,
-    choice: Choice,
-    address: Url | None,
-    node: NodeFlags,
-    target: AbstractContextManager[Path],
-    *,
-    starts: bool,
-) -> NodeFlags:
-    """Restore, print the next steps, and return the node's complete flags."""
-    new, given = new_member(node, address), node
+def _target(
+    request: _Request, data_dir: Path, node: NodeFlags, backups: RestoreSource | None
+) -> AbstractContextManager[Path]:
+    """The directory to restore into. With --replace, it takes the old one's place at the end."""
+    if request.replaces:
+        return replacing(data_dir, say, backups, allows_running=request.allows_running)
+    return nullcontext(node.config.data_dir)
+
+
+def _convert_etcd(request: _Request, data_dir: Path, node: NodeFlags) -> None:
+    """Convert etcd's data in its own directory, and print the next steps."""
+    in_place = InPlaceRequest(request.member, request.allows_running, replaces=True)
+    options = import_data.restore_options(accepts_loss=request.choice.point.allow_missing)
+    converted = import_data.convert_in_place(data_dir, in_place, options)
+    _say_snapshot_steps(node, starts=False)
+    say(*import_data.way_back_lines(converted))
+
+
+def _restore_snapshot(request: _Request, file: Path, data_dir: Path, node: NodeFlags) -> None:
+    """Import a snapshot or a store, and print the next steps."""
+    lossy = request.choice.point.allow_missing
+    with _target(request, data_dir, node, None) as path:
+        load = partial(import_data.import_file, data_dir=path, accepts_loss=lossy)
+        restore_file(file, node.config.data_dir, path, load, accepts_loss=lossy, yes=request.yes)
+    _say_snapshot_steps(node, starts=request.starts)
+
+
+def _restore_backup(request: _Request, data_dir: Path, node: NodeFlags) -> NodeFlags:
+    """Restore backups, print the next steps, and return the node's complete flags."""
+    source, choice, starts = request.source, request.choice, request.starts
+    new, given = new_member(node, request.address), node
     node = with_backups(node, source, choice.key_file)
-    with target as path:
+    with _target(request, data_dir, given, RestoreSource(source, choice.point.cluster)) as path:
         plan = run_cancellable(choice.plan(source))
         made = make_member(plan, path, new)
         say_restored(plan, choice, made.rebuilt, replaces=path != node.config.data_dir)
@@ -316,16 +357,15 @@ def _restore_backup(
     return node
 
 
-def _rehearse(
-    source: str, file: Path | None, choice: Choice, address: Url | None, node: NodeFlags
-) -> NodeFlags:
+def _rehearse(request: _Request, file: Path | None, node: NodeFlags) -> NodeFlags:
     """Restore a rehearsal, and return the node's complete flags."""
     node, (client_port, peer_port) = as_sole_member(node), unused_ports(2)
     if file is not None:
         with naming_the_way_out(file, node.config.data_dir):
             import_data.import_file(file, node.config.data_dir, finish=mark_rehearsal)
         return with_rehearsal_ports(node, OldCluster(), client_port)
-    address = peer_address(node, address, lambda: peer_url(f"{LOOPBACK}:{peer_port}"))
+    source, choice = request.source, request.choice
+    address = peer_address(node, request.address, lambda: peer_url(f"{LOOPBACK}:{peer_port}"))
     new = NewMember(address, needs_own_ca(node.config), rehearsal=True)
     plan = run_cancellable(choice.plan(source))
     made = make_member(plan, node.config.data_dir, new)
