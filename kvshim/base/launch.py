@@ -30,12 +30,15 @@ _FIRST_PROCESS: Final = Path("/proc/1/comm")
 
 
 def in_container() -> bool:
-    """A container counts only if kvshim is its main process."""
+    """Is kvshim a container's main process, or started beside that?"""
     return os.getpid() == 1 or _read(_FIRST_PROCESS) in PROGRAM_NAMES
 
 
 def in_service() -> bool:
-    """The unit counts in any slice, but not under a user's own systemd."""
+    """Does this process run in kvshim's systemd unit?
+
+    The unit counts in any slice, but not under a user's own systemd.
+    """
     groups = _read(_CGROUP)
     return f"/{UNIT}\n".encode() in groups and b"/user.slice/" not in groups
 

@@ -130,7 +130,10 @@ def _collect(collect: Callable[[], Iterable[str]]) -> tuple[list[str], str]:
 
 
 def _write(file: Path | None, data_dir: Path, text: str) -> Path:
-    """Replaces no file. A container works in its data directory, or in a read-only one."""
+    """Write the report, and return its path.
+
+    Replaces no file. A container works in its data directory, or in a read-only one.
+    """
     with os_errors_as(KvshimError, f"cannot write {file or 'the report'}"):
         if file is None:
             is_usable = os.access(".", os.W_OK) and not _is_inside(Path(), data_dir)
@@ -186,7 +189,7 @@ def _disk(data_dir: Path) -> Iterator[str]:
 
 
 def _is_above(mount_point: str, folder: Path) -> bool:
-    """Does not touch the mount, which may hang."""
+    """Is the folder under this mount point? Does not touch the mount, which may hang."""
     return folder.resolve().is_relative_to(mount_point.replace(r"\040", " "))
 
 
@@ -244,7 +247,7 @@ def _text(path: Path) -> str:
 
 
 def _output(*command: str) -> list[str]:
-    """Nothing on a system without that program."""
+    """The lines that a command prints; none on a system without that program."""
     with suppress(OSError, subprocess.TimeoutExpired):
         done = subprocess.run(command, capture_output=True, timeout=5, check=False)
         return done.stdout.decode(errors="replace").splitlines()

@@ -39,7 +39,10 @@ def needs_certificate(files: ClientFiles, data_dir: Path) -> bool:
 
 
 def issue(files: ClientFiles, data_dir: Path, voters: Sequence[str]) -> None:
-    """Without the CA's key, one of the `voters` (their peer URLs) signs. Raises `KvshimError`."""
+    """Write a new certificate and key for the API server.
+
+    Without the CA's key, one of the `voters` (their peer URLs) signs. Raises `KvshimError`.
+    """
     pki, name = Pki.of(data_dir), API_SERVER
     if exists(files.certificate):  # with authentication, that is a user's name
         name = inspect(certificate_in(files.certificate)).subject

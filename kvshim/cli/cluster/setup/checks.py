@@ -123,7 +123,10 @@ def _is_spare(status: NodeStatus) -> bool:
 
 
 def _why_refused(client: StoreEndpoint) -> str:
-    """A new standby refuses all clients until it has fetched the CA for them."""
+    """Why the API server's read fails; empty if it works.
+
+    A new standby refuses all clients until it has fetched the CA for them.
+    """
     deadline = time.monotonic() + SETTLE_SECONDS_MAX
     while True:
         try:

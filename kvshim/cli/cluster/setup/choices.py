@@ -69,7 +69,7 @@ class Choices:
         return "backup-to" in self.plan.changed
 
     def choose_destination(self, *, is_new_cluster: bool) -> None:
-        """Raises `KvshimError`."""
+        """Plan the backups' destination, and ask for it on a first run. Raises `KvshimError`."""
         plan, settings = self.plan, self.plan.settings
         credentials = BucketCredentials(self.credentials_file)
         asks = not self.no_backups and _is_first_run(plan) and not settings.get("backup-to")
@@ -95,7 +95,7 @@ class Choices:
     def _check_destination(
         self, url: str, credentials: BucketCredentials, *, is_new_cluster: bool
     ) -> None:
-        """So that a wrong one never reaches the service."""
+        """Try the destination, so that a wrong one never reaches the service."""
         plan = self.plan
         plan.credentials, plan.new_folder = {}, None
         if (folder := folder_of(url)) is None:
@@ -109,7 +109,10 @@ class Choices:
                 prepare_folder(folder, plan.uid)
 
     def _set_usual_retention(self) -> None:
-        """A retention outlasts its flags, so only the node knows the one in force."""
+        """Plan at least the default retention, unless the user has chosen one.
+
+        A retention outlasts its flags, so only the node knows the one in force.
+        """
         try:
             node = node_at(self.plan.config.data_dir).call(BACKUP_SETTINGS, Empty())
         except AdminError:
@@ -121,7 +124,7 @@ class Choices:
                 self.plan.keep_at_least(name, *periods)
 
     def choose_key(self) -> None:
-        """Raises `KvshimError`."""
+        """Plan the key that encrypts the backups. Raises `KvshimError`."""
         plan, url = self.plan, self.plan.settings.get("backup-to", "")
         if file := self.given.get(KEY_FLAG):
             # A script that passes its old key again must not undo a later rotation.
@@ -159,7 +162,7 @@ class Choices:
         plan.add_keys(f"{key}\n")
 
     def choose_recipients(self) -> None:
-        """Raises `KvshimError`."""
+        """Plan where notifications and heartbeats go. Raises `KvshimError`."""
         plan, asks = self.plan, asks_questions(self.plan)
         if failures := unusable_url_files(self.given):
             raise CommandUsageError("; ".join(failures))
@@ -175,12 +178,12 @@ def asks_questions(plan: SetupPlan) -> bool:
 
 
 def _is_first_run(plan: SetupPlan) -> bool:
-    """A later run keeps what the first has left off."""
+    """Has `setup` never run here? A later run keeps what the first has left off."""
     return plan.saved.get("setup-for", "none") == "none"
 
 
 def _show_key(key: str) -> None:
-    """Only on the terminal: the output may be going to a file."""
+    """Show a new backup key. Only on the terminal: the output may be going to a file."""
     with open(os.ttyname(sys.stdin.fileno()), "w") as terminal:
         say(
             "",
@@ -251,7 +254,7 @@ def holds_backups(url: str) -> bool:
 
 
 def clusters_with_backups(url: str) -> set[int]:
-    """Raises `DestinationError`."""
+    """The ids of the clusters that have sent backups there. Raises `DestinationError`."""
 
     async def in_bucket() -> set[int]:
         return set(await clusters(await open_to_read(url)))

@@ -257,7 +257,10 @@ def _plan(given: Mapping[str, str]) -> SetupPlan:
 
 
 def _choose_clients(plan: SetupPlan, host: Host, *, has_served: bool) -> None:
-    """A service that has served its data keeps the addresses that its clients use."""
+    """Plan the client URLs and their TLS.
+
+    A service that has served its data keeps the addresses that its clients use.
+    """
     if not has_served and not plan.settings.keys() & names_with(Passing.WITH_TLS):
         plan.settings |= CLIENT_SETTINGS
     if not plan.config.client_tls.uses_cluster_ca and not host.uses_kvshim:

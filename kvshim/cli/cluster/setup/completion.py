@@ -181,7 +181,10 @@ def _restored_lines(target: SetupTarget, config: Config) -> Iterator[str]:
 
 
 def _retention_lines(plan: SetupPlan) -> Iterator[str]:
-    """The longest retention of all members is in force."""
+    """Say so if a retention that was just set is not the one in force.
+
+    The longest retention of all members is in force.
+    """
     config = plan.config
     if config.backup is None or not plan.changed.keys() & RETENTION_FLAGS:
         return

@@ -81,7 +81,10 @@ def _from_file(file: Path, url: str, saved: Mapping[str, str]) -> dict[str, str]
 def _settings_to_keep(
     saved: Mapping[str, str], given: Mapping[str, str], cloud: Cloud
 ) -> dict[str, str]:
-    """All but the credentials, unless the server changes. Regions and endpoints have synonyms."""
+    """The saved variables that stay beside the given ones.
+
+    All but the credentials, unless the server changes. Regions and endpoints have synonyms.
+    """
     old, new = (endpoint_of(each, cloud).rstrip("/") for each in (saved, given))
     if new and new != old:
         return {}
@@ -91,7 +94,10 @@ def _settings_to_keep(
 
 
 def require_readable_files(variables: Mapping[str, str], uid: int) -> None:
-    """This command runs as root and without the service's sandbox, so its own check would pass."""
+    """Refuse a file of these variables that the service could not read.
+
+    This command runs as root and without the service's sandbox, so its own check would pass.
+    """
     for name in sorted(variables.keys() & {CA_FILE, *CLOUD_FILES}):
         path = Path(variables[name])
         if is_file(path) and not service_user.can_read(path, uid):

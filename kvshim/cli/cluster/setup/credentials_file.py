@@ -63,7 +63,10 @@ def credentials_in(text: str, file: Path, url: str) -> tuple[dict[str, str], lis
 
 
 def _one_a_line(line: str) -> str:
-    """systemd knows no `export`, and adds a second assignment, or a comment, to a quoted value."""
+    """Rewrite a shell's line as systemd reads it.
+
+    systemd knows no `export`, and adds a second assignment, or a comment, to a quoted value.
+    """
     line = _KEYWORD.sub(r"\1", line)
     with suppress(ValueError):  # a quoted value may continue on the next line
         words = takewhile(lambda word: not word.startswith("#"), shlex.split(line))

@@ -56,13 +56,19 @@ def check_before_joining(config: Config, token: JoinToken, address: str, *, repl
 
 
 def has_been_member(config: Config, token: JoinToken, *, replaces: bool) -> bool:
-    """Of the token's cluster. A member that has lost its data has no certificate to show it."""
+    """Was this node in the token's cluster?
+
+    One that has lost its data has no certificate to show it.
+    """
     pki = Pki.of(config.data_dir)
     return pki.ca_fingerprint() == token.ca_fingerprint if pki.exists() else replaces
 
 
 def _refuse_foreign_data(host: Host, token: JoinToken, address: str) -> None:
-    """The operator may have run `kvshim setup` here too, or cloned a member's machine."""
+    """Refuse a data directory that is not this joining node's.
+
+    The operator may have run `kvshim setup` here too, or cloned a member's machine.
+    """
     pki = Pki.of(host.data_dir)
     if not pki.exists():
         return

@@ -174,7 +174,7 @@ class SetupMove:
 
 
 def refuse_running_move() -> None:
-    """Raises `KvshimError`."""
+    """Raise `KvshimError` if another process is moving this machine in."""
     if exists(_LOCK):
         with _locked():
             pass
@@ -220,7 +220,10 @@ def _move_of(host: Host) -> Move | None:
 
 
 def _simple_move(host: Host) -> tuple[Move, MigrationProcedure]:
-    """Raises the usual refusal for all that needs a printed plan, which then says why."""
+    """The move, if `setup` can make it alone.
+
+    Raises the usual refusal for all that needs a printed plan, which then says why.
+    """
     with suppress(KvshimError):
         if (move := _move_of(host)) is not None and move.found.external is None:
             procedure = move.found.procedure()

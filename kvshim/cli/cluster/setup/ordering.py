@@ -109,7 +109,10 @@ def _may_be_older(reply: SetupReply) -> bool:
 
 
 def _adopt(plan: SetupPlan, reply: SetupReply) -> None:
-    """Without a version, this member may have set a retention after the other's earlier changes."""
+    """Plan to take another member's settings.
+
+    Without a version, this member may have set a retention after the other's earlier changes.
+    """
     own, other = SettingsVersion.read(), SettingsVersion.of(reply.changes)
     adopt(plan, reply, other.flags_since(own) if own.changes else other.last_flags)
 

@@ -49,12 +49,18 @@ class SetupPlan:
 
     @property
     def config(self) -> Config:
-        """Raises `KvshimError` if a node could not start with these settings."""
+        """The planned settings, parsed.
+
+        Raises `KvshimError` if a node could not start with these settings.
+        """
         return service_settings.config_of(self.flags)
 
     @property
     def flags(self) -> list[str]:
-        """An empty one is left out, unless it turns a saved setting off."""
+        """The planned settings as flags.
+
+        An empty one is left out, unless it turns a saved setting off.
+        """
         return [f"--{n}={text}" for n, text in self.settings.items() if text or self.saved.get(n)]
 
     @property
@@ -123,7 +129,10 @@ class SetupPlan:
         yield from (f"  {name}=(secret)" for name, text in self.credentials.items() if text)
 
     def save_key(self) -> None:
-        """Before a long step, so that a repeated command uses the key that the user has saved."""
+        """Write the backup key ahead of the other files.
+
+        Before a long step, so that a repeated command uses the key that the user has saved.
+        """
         if (text := self.files.get(path := MANAGED_FILES[KEY_FLAG])) is not None:
             service.make_parent(path)
             _write_secret(path, text)
@@ -169,13 +178,13 @@ class SetupPlan:
 
     @property
     def uid(self) -> int:
-        """The one that the service's user will have."""
+        """The uid that the service's user will have."""
         url = self.settings.get("backup-to")
         return service_user.planned_uid(folder_of(url) if url else None, self.saved)
 
     @property
     def _needs_start(self) -> bool:
-        """The node reads its files again by itself."""
+        """Must the service be started or restarted? The node reads its files again by itself."""
         return bool(self.changed or self.credentials) or not service_state.is_running_and_enabled()
 
 

@@ -186,7 +186,10 @@ def _leave(host: Host) -> list[Step]:
 
 
 def _reset(host: Host) -> list[Step]:
-    """A distribution that has run keeps the token and the certificates of its cluster."""
+    """The step that removes the distribution, if one is needed.
+
+    A distribution that has run keeps the token and the certificates of its cluster.
+    """
     found = host.kubernetes
     if not found.has_run and not (found.has_store_files and found.is_installed):
         return []
@@ -200,7 +203,10 @@ def _data_aside(host: Host) -> list[Step]:
 
 
 def _set_aside(host: Host) -> list[Step]:
-    """Leaves nothing of the cluster that a join or a new cluster would take over."""
+    """The steps that move the cluster's data and settings aside.
+
+    Leaves nothing of the cluster that a join or a new cluster would take over.
+    """
     paths = [path for path in (VARIABLES, VERSION_FILE.parent, SERVICE_BACKUP_DIR) if exists(path)]
     moves = " && ".join(map(_move_aside, paths))
     rest = Step("move its settings, keys and local backups aside", moves)
@@ -213,7 +219,10 @@ def _repeat_afresh(host: Host) -> Step:
 
 
 def _data_dir_flag(host: Host) -> list[str]:
-    """Once the settings are set aside, the data would go to another disk."""
+    """The flag for a data directory other than the default.
+
+    Once the settings are set aside, the data would go to another disk.
+    """
     return [] if host.data_dir == SERVICE_DATA_DIR else [f"--data-dir={host.data_dir}"]
 
 

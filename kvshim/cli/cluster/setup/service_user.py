@@ -70,7 +70,10 @@ def is_unused(folder: Path) -> bool:
 
 
 def _replace(folder: Path, uid: int) -> None:
-    """A share that treats root as nobody refuses `chown`, but lets the user make its own folder."""
+    """Make an empty folder again, as the service's user.
+
+    A share that treats root as nobody refuses `chown`, but lets the user make its own folder.
+    """
     if not _can_write(folder, uid) and _can_write(folder.parent, uid) and _run(0, "rmdir", folder):
         _run(uid, "mkdir", "-m", "700", folder)
 

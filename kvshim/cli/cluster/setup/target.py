@@ -52,7 +52,7 @@ class SetupTarget:
         return self._found.drop_in, "".join(f"{line}\n" for line in lines)
 
     def notes(self) -> Iterator[str]:
-        """About settings that were prepared for a distribution that has not run."""
+        """Notes about settings that were prepared for a distribution that has not run."""
         found = self._found
         if isinstance(found, K3sSettings) and not self.has_run and found.embedded_etcd_settings:
             yield (
@@ -61,7 +61,7 @@ class SetupTarget:
             )
 
     def write_settings(self, config: Config) -> None:
-        """Raises `KvshimError`."""
+        """Write the file that points K3s to this node. Raises `KvshimError`."""
         if file := self.settings_file(config):
             with os_errors_as(KvshimError, f"cannot write {file[0]}"):
                 systemd.write(*file)
@@ -74,7 +74,10 @@ class SetupTarget:
             yield f"Restart the API server, {purpose}."
 
     def connect_lines(self, *, has_new_certificate: bool, follows_plan: bool) -> Iterator[str]:
-        """For a distribution that has run. It may be stopped for a migration, or for a repair."""
+        """How to connect a distribution that has run.
+
+        It may be stopped for a migration or a repair.
+        """
         found = self._found
         if follows_plan and systemctl("is-enabled", found.unit).returncode:
             saved = f" It is saved in {found.plan_file}." * exists(found.plan_file)
@@ -86,7 +89,10 @@ class SetupTarget:
             yield f"  {as_root('systemctl enable --now k3s')}"
 
     def install_lines(self, config: Config, *, is_empty: bool) -> Iterator[str]:
-        """For a distribution that has not run here. `is_empty`: it is its cluster's first."""
+        """How to install a distribution that has not run here.
+
+        `is_empty`: it is its cluster's first.
+        """
         endpoint, folder = local_endpoint(config), self.files.ca.parent
         if isinstance(self._found, K3sSettings):
             yield from _k3s_lines(self._found, is_empty=is_empty)
@@ -114,7 +120,10 @@ class SetupTarget:
 
 
 def _k3s_lines(found: K3sSettings, *, is_empty: bool) -> Iterator[str]:
-    """With an external store, K3s does not compare a new server's settings with the cluster's."""
+    """How to start or install K3s here.
+
+    With an external store, K3s does not compare a new server's settings with the cluster's.
+    """
     if found.has_agent:
         yield "K3s's agent cannot run beside a server. Drain this node, and stop the agent:"
         yield f"  {as_root('systemctl disable --now k3s-agent')}"
