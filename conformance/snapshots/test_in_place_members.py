@@ -11,7 +11,7 @@ from kvshim.admin.status import Severity
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import KvshimError
 from kvshim.cli.cluster.status import ask_node
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.datastore import ETCDCTL, Datastore, Kind, start_together
 from tests.support.messages import says, wording
 from tests.support.terminal import command_in, paste, steps_in

@@ -22,7 +22,7 @@ from kvshim.auth.signed_tokens import SignedTokens
 from kvshim.auth.state import CallerIdentity
 from kvshim.base.errors import InvalidAuthToken, StartupError
 from kvshim.config import SignedTokenConfig
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.messages import says, wording
 
 PEM, PLAIN = Encoding.PEM, NoEncryption()

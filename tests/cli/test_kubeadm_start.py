@@ -18,7 +18,7 @@ import pytest
 from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.config.kubeadm_flags import OLDER, V1_37
-from tests.serving.transport.certs import Authority, Issued
+from tests.support.authority import Authority, Issued
 from tests.support.messages import wording
 from tests.support.ports import free_ports
 from tests.support.process import Server, http_get, inherited_environment

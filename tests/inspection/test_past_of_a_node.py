@@ -11,8 +11,8 @@ from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, NoHistory, made_up_program, previous_version
 from tests.support.waiting import wait_until
 from tests.system.cluster import backup_checks
-from tests.system.cluster.backup_checks import SECONDS_MAX, put, restored_keys
-from tests.system.cluster.clients import client
+from tests.system.cluster.backup_checks import SECONDS_MAX, restored_keys
+from tests.system.cluster.clients import client, put
 
 
 def changes(done):

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from kvshim.logs import LogEvent
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.ports import free_ports
 from tests.system.cluster.joined_nodes import Node, TlsNode, wait_on_nodes
 

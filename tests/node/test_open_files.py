@@ -18,7 +18,7 @@ from kvshim.node.open_files import LoopFailures
 from tests.node.limited_nodes import limited, page, takes_a_put
 from tests.serving.api.tls import TlsClient, TlsDatastore
 from tests.serving.api.users import add_root, auth
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.datastore import Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.ports import free_ports

@@ -25,7 +25,7 @@ from kvshim.notifications.messages import Message, Occasion, compose
 from kvshim.notifications.not_serving import LoneSender
 from kvshim.notifications.url_files import UrlFileError, read_urls
 from kvshim.store.backend.datadir import InUse
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.certs import write_self_signed
 from tests.support.messages import pattern, says, wording
 from tests.support.ports import free_ports

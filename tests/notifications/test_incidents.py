@@ -10,10 +10,10 @@ from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
 from tests.support.terminal import commands_in, paste, paste_all
 from tests.support.waiting import wait_until
-from tests.system.cluster.clients import client
+from tests.system.cluster.clients import client, put
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.forks import forked_nodes, wait_for_choices
-from tests.system.cluster.repairs import CHANGE, change, give_up_the_value, lines, put, store_of
+from tests.system.cluster.repairs import CHANGE, change, give_up_the_value, lines, store_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 nightly = pytest.mark.nightly(part="bad-days")

@@ -4,8 +4,9 @@ import pytest
 
 from tests.support.messages import says, wording
 from tests.support.terminal import placed_commands
+from tests.system.cluster.clients import put
 from tests.system.cluster.cluster import Cluster
-from tests.system.cluster.repairs import block_repairs, damage_and_notice, put
+from tests.system.cluster.repairs import block_repairs, damage_and_notice
 
 pytestmark = pytest.mark.long
 

@@ -10,7 +10,7 @@ from kvshim.cluster.joining.certificate_expiry import expiries, warnings
 from kvshim.config import load
 from kvshim.pki.served import ServedCertificates
 from kvshim.serving.transport.tls.options import CurrentKeyPair, TlsOptions
-from tests.serving.transport.certs import DAY, Authority
+from tests.support.authority import DAY, Authority
 
 
 @pytest.mark.parametrize("side", ["", "peer-"])

@@ -23,7 +23,7 @@ from kvshim.pki.files import Pki
 from kvshim.pki.peer_identity import authorize
 from kvshim.pki.tls_contexts import PeerContexts
 from kvshim.pki.tokens import JoinToken, proof_holds
-from tests.serving.transport.certs import UNUSABLE_HOSTS, Authority
+from tests.support.authority import UNUSABLE_HOSTS, Authority
 from tests.support.messages import pattern, says, wording
 
 NOW = 1_800_000_000.0

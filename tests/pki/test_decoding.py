@@ -11,7 +11,7 @@ from kvshim.pki.decoding import decode, decode_file
 from kvshim.pki.files import Pki
 from kvshim.serving.transport.tls.options import TlsOptions, expiry_warning
 from raft.aio import python_version
-from tests.serving.transport.certs import UNUSABLE_HOSTS, Authority
+from tests.support.authority import UNUSABLE_HOSTS, Authority
 from tests.support.messages import pattern, wording
 
 

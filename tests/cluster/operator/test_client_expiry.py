@@ -11,8 +11,8 @@ import pytest
 from kvshim.cli.admin_options import node_at
 from kvshim.cluster.operator.client_expiry import GONE_SECONDS, LISTED_MAX, ClientExpiry
 from kvshim.logs import LogEvent
-from tests.serving.transport.certs import Authority
 from tests.serving.transport.serving import LogBook
+from tests.support.authority import Authority
 from tests.support.certs import write_certs
 from tests.support.datastore import Datastore, Kind
 from tests.support.tls_clients import call_once

@@ -14,7 +14,7 @@ from kvshim.node.startup.initial_members import Founder, InitialMembers, Verdict
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, Member, Members
 from kvshim.store.backend.member_file import read_member
 from tests.node.startup.starting import begin
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.messages import says, wording
 from tests.support.ports import free_ports
 from tests.support.waiting import async_wait_until

@@ -15,7 +15,7 @@ import pytest
 from raft.aio import socket_transport
 from raft.aio.connecting import start_protocol
 from raft.aio.tls_session import PIECE_BYTES, TlsSession
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.waiting import async_wait_until
 
 

@@ -20,7 +20,7 @@ from tests.serving.api.users import (
     grant,
     login,
 )
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.grpc_client import EtcdClient
 from tests.support.ports import free_ports
 

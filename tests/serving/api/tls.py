@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 import grpc
 
 from tests.serving.api.users import UserClient
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.datastore import Datastore
 from tests.support.grpc_client import OPTIONS
 

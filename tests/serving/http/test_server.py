@@ -19,8 +19,8 @@ from kvshim.serving.http.pages import Versions, debug_routes, metrics_routes, ve
 from kvshim.serving.http.routes import HttpRequest, HttpResponse, Router, http_date
 from kvshim.serving.http.server import HttpServer
 from kvshim.serving.transport.tls.options import TlsOptions
-from tests.serving.transport.certs import Authority, Issued
 from tests.serving.transport.serving import LogBook
+from tests.support.authority import Authority, Issued
 from tests.support.messages import pattern, wording
 from tests.support.waiting import async_wait_until
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kvshim.serving.transport.client.connect_diagnosis import diagnose
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.datastore import Datastore, Kind
 from tests.support.messages import says, wording
 from tests.support.ports import free_ports

@@ -12,7 +12,7 @@ from kvshim.config import PeerTls, TlsVersion
 from kvshim.serving.transport.tls.peers import PeerCredentials, peer_credentials
 from raft.interface import MemberId
 from raft.transport import Hello, PeerCertificate, Purpose
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.tls_clients import shake_hands_in_memory
 
 HELLO = Hello(1, MemberId(2), Purpose.URGENT)

@@ -15,7 +15,7 @@ from kvshim.serving.transport.tls.client_certs import ClientCertificatePolicy, c
 from kvshim.serving.transport.tls.context import server_context
 from kvshim.serving.transport.tls.options import TlsOptions, load_key_pair
 from raft.aio import python_version
-from tests.serving.transport.certs import DAY, Authority
+from tests.support.authority import DAY, Authority
 from tests.support.messages import pattern, wording
 from tests.support.tls_clients import shake_hands_in_memory
 

@@ -11,7 +11,7 @@ import pytest
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
 from kvshim.serving.transport.tls.client_certs import ClientCertificatePolicy
 from kvshim.serving.transport.tls.options import CurrentKeyPair, TlsOptions
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.messages import says, wording
 from tests.system.cluster.joined_nodes import Node, wait_on_nodes
 

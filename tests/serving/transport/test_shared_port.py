@@ -15,8 +15,8 @@ from kvshim.serving.transport.http2.server import Http2Server
 from kvshim.serving.transport.http2.wire import PREFACE
 from kvshim.serving.transport.options import ServerOptions
 from kvshim.serving.transport.tls.options import TlsOptions
-from tests.serving.transport.certs import Authority
 from tests.serving.transport.serving import LogBook
+from tests.support.authority import Authority
 from tests.support.tls_clients import shake_hands
 
 BOTH = tuple(Url(scheme, "127.0.0.1", 0) for scheme in (Scheme.HTTP, Scheme.HTTPS))

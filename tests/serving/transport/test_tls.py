@@ -28,8 +28,8 @@ from kvshim.serving.transport.tls.options import (
     openssl_ciphers,
 )
 from kvshim.serving.transport.tls.self_signed import ensure_self_signed
-from tests.serving.transport.certs import UNUSABLE_HOSTS, Authority
 from tests.serving.transport.serving import LogBook
+from tests.support.authority import UNUSABLE_HOSTS, Authority
 from tests.support.messages import pattern, says, wording
 
 

@@ -22,8 +22,8 @@ from kvshim.serving.transport.options import ServerOptions
 from kvshim.serving.transport.tls import listener as tls_listener
 from kvshim.serving.transport.tls.options import TlsOptions
 from raft.transport.rate_limit import Rate, RateLimiter
-from tests.serving.transport.certs import Authority
 from tests.serving.transport.serving import LogBook
+from tests.support.authority import Authority
 from tests.support.messages import wording
 from tests.support.tls_clients import admitted, shake_hands
 from tests.support.waiting import async_wait_until

@@ -18,8 +18,8 @@ from kvshim.base.errors import StartupError
 from kvshim.config import Scheme, TlsVersion, Url
 from kvshim.serving.transport.options import ServerOptions
 from kvshim.serving.transport.tls.options import TlsOptions
-from tests.serving.transport.certs import Authority, Issued
 from tests.serving.transport.serving import LOCAL, Served, serving, unary
+from tests.support.authority import Authority, Issued
 from tests.support.messages import pattern, says, wording
 
 SECURE = Url(Scheme.HTTPS, "127.0.0.1", 0)

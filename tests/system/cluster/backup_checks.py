@@ -95,11 +95,6 @@ def listed(url: object) -> list[dict[str, Any]]:
     return list(json.loads(kvshim("backup", "list", url, "-o", "json"))["clusters"])
 
 
-def put(target: str, key: bytes) -> None:
-    with client(target) as etcd:
-        etcd.put(key, b"value")
-
-
 def wait_sender(data_dir: Path, after: float = 0.0) -> str:
     """The name of the sender, once it has a verified full backup and a moment after a time."""
 

@@ -22,6 +22,7 @@ import grpc
 
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.grpc_client import EtcdClient, prefix_end
+from tests.support.launcher import Launcher
 from tests.support.waiting import WaitTimeout, wait_until
 from tests.system.cluster.history_checker import Event, Op, Record
 from tests.system.cluster.member import CHANNEL_OPTIONS
@@ -378,3 +379,18 @@ def client(target: str) -> Iterator[EtcdClient]:
         yield etcd
     finally:
         etcd.close()
+
+
+def put(target: str, key: bytes = b"key", value: bytes = b"value") -> None:
+    with client(target) as etcd:
+        etcd.put(key, value)
+
+
+def put_when_serving(node: Launcher, key: bytes = b"key", seconds: float = 40.0) -> None:
+    """Write at a node that may still be starting, or electing a leader."""
+
+    def write() -> bool:
+        put(node.target, key)
+        return True
+
+    wait_until(write, seconds, node.tail, ignoring=(grpc.RpcError,), every=0.2)

@@ -11,16 +11,8 @@ from kvshim.admin.status_codes import StatusCode
 from kvshim.cli.cluster.status import ask_node
 from tests.support.terminal import commands_in
 from tests.system.cluster.backup_checks import SECONDS_MAX
-from tests.system.cluster.clients import client
+from tests.system.cluster.clients import client, put_when_serving
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
-
-
-def put(node: Node, key: bytes) -> None:
-    def write() -> object:
-        with client(f"127.0.0.1:{node.client}") as etcd:
-            return etcd.put(key, b"v")
-
-    wait_on_nodes(write, node.tail)
 
 
 def keys(node: Node) -> set[bytes]:
@@ -34,20 +26,20 @@ def forked_nodes(tmp_path: Path, flags: Sequence[str]) -> Iterator[tuple[Node, N
     voter, standby = Node(tmp_path, "one", *flags), Node(tmp_path, "two", *flags)
     try:
         voter.start()
-        put(voter, b"both")
+        put_when_serving(voter, b"both")
         join_all(voter, [standby])
         wait_on_nodes(lambda: any(standby.data.glob("kv-[2-9].db")), standby.tail)
         voter.stop_cleanly(SECONDS_MAX)
         image = shutil.copytree(voter.data, tmp_path / "image")
         voter.start()
         for _ in range(10):
-            put(voter, b"lost")
+            put_when_serving(voter, b"lost")
         wait_on_nodes(lambda: b"lost" in keys(standby), standby.tail)
         voter.stop_cleanly(SECONDS_MAX)
         voter.data.rename(image.with_name("right"))
         image.rename(voter.data)
         voter.start()
-        put(voter, b"new")
+        put_when_serving(voter, b"new")
         yield voter, standby
     finally:
         for node in (voter, standby):

@@ -17,7 +17,7 @@ from kvshim.store.backend.repairs import RECORD_NAME, recorded_repairs
 from kvshim.store.mvcc.encoding import checksum
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
-from tests.system.cluster.clients import client
+from tests.system.cluster.clients import client, put
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.member import Member
 
@@ -58,11 +58,6 @@ CHANGE = "UPDATE history SET value = CAST('wrong' AS BLOB) WHERE key = CAST('vic
 DIVERGE = """UPDATE history SET value = CAST('wrong' AS BLOB),
     crc = checksum(head, tail, CAST('wrong' AS BLOB)) WHERE key = CAST('victim' AS BLOB)"""
 """Like a bug: the store passes its check, and only a vote can tell that it is wrong."""
-
-
-def put(target: str, key: bytes, value: bytes) -> None:
-    with client(target) as etcd:
-        etcd.put(key, value)
 
 
 def repair(at: Member, *arguments: str) -> subprocess.CompletedProcess[str]:

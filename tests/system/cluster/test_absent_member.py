@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvshim.logs import LogEvent
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.ports import free_ports
 from tests.support.previous_versions import RELEASES, Previous
 from tests.support.waiting import wait_until

@@ -18,7 +18,8 @@ from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, START, NoHistory, previous_version
 from tests.support.terminal import command_in, commands_in, paste_all, restore_in
 from tests.support.waiting import wait_until
-from tests.system.cluster.backup_checks import kvshim, put, restore, wait_sender
+from tests.system.cluster.backup_checks import kvshim, restore, wait_sender
+from tests.system.cluster.clients import put
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.member_changes import add_learner, member_id_of, recover
 

@@ -17,11 +17,11 @@ from tests.system.cluster.backup_checks import (
     SECONDS_MAX,
     kvshim,
     listed,
-    put,
     restore,
     restored_keys,
     wait_sender,
 )
+from tests.system.cluster.clients import put
 
 pytestmark = pytest.mark.nightly(part="clusters")
 

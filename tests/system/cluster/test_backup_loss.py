@@ -23,10 +23,10 @@ from tests.system.cluster.backup_checks import (
     Writer,
     kvshim,
     listed,
-    put,
     restored_keys,
     wait_sender,
 )
+from tests.system.cluster.clients import put
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
 
 BEFORE_NEXT_FILE_SECONDS = 3.6

@@ -16,10 +16,10 @@ from tests.system.cluster.backup_checks import (
     SECONDS_MAX,
     kvshim,
     listed,
-    put,
     restored_keys,
     wait_sender,
 )
+from tests.system.cluster.clients import put
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
 

@@ -13,13 +13,9 @@ from tests.support.ports import free_ports
 from tests.support.terminal import command_in, paste, steps_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.chart_pods import ChartPods
+from tests.system.cluster.clients import put
 
 pytestmark = [pytest.mark.nightly(part="clusters"), pytest.mark.timeout(600)]
-
-
-def put(member):
-    with closing(EtcdClient(member.target)) as etcd:
-        etcd.put(b"k", b"kept")
 
 
 def stored(member):
@@ -37,7 +33,7 @@ def status_with(pods, word):
 
 def test_status_leads_back_from_too_few_replicas(tmp_path):
     with ChartPods(3, tmp_path) as pods:
-        put(pods.start())
+        put(pods.start().target, b"k", b"kept")
         for member in pods.members[1:]:
             member.kill()
 
@@ -50,7 +46,7 @@ def test_status_leads_back_from_too_few_replicas(tmp_path):
 
 def test_copy_in_another_namespace_leaves_the_original_alone(tmp_path):
     with ChartPods(3, tmp_path) as pods:
-        put(pods.start())
+        put(pods.start().target, b"k", b"kept")
         pods.wait_same_revision()
         original = pods.members[0]
         original.kill()  # as a copy of a live volume looks
@@ -88,7 +84,7 @@ def require_whole(pods):
 
 def test_advice_recovers_a_lost_majority_in_a_stopped_pod(tmp_path):
     with ChartPods(3, tmp_path) as pods:
-        put(pods.start())
+        put(pods.start().target, b"k", b"kept")
         pods.wait_same_revision()
         pods.run("kubectl -n shop delete pvc data-db-1 data-db-2")
         pods.start_all()
@@ -105,7 +101,7 @@ def test_advice_recovers_a_lost_majority_in_a_stopped_pod(tmp_path):
 def test_pods_continue_from_data_that_a_stopped_pod_has_loaded(source, tmp_path):
     (backups := tmp_path / "backups").mkdir()
     with ChartPods(3, tmp_path, f"--backup-to={backups}") as pods:
-        put(pods.start())
+        put(pods.start().target, b"k", b"kept")
         # Otherwise the sender may begin a second timeline, whose first backup the stop interrupts.
         wait_until(lambda: any(backups.glob(f"*/*/{FULL_BACKUPS}*{VERIFIED}")), 60, pods.log_tails)
         pods.exec("db-0", "kvshim backup now")

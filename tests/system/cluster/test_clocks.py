@@ -10,7 +10,7 @@ from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pki.files import Pki
 from kvshim.store.backend.member_file import read_member
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.clocks import HOUR, TO_1970, YEAR, ClockedNode, needs_gcc
 from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, NoHistory, previous_version

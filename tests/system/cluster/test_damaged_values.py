@@ -24,7 +24,7 @@ from raft.interface import Entry
 from tests.support.datastore import Datastore, Kind
 from tests.support.terminal import commands_in, paste_all
 from tests.support.waiting import wait_until
-from tests.system.cluster.clients import client
+from tests.system.cluster.clients import client, put
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
@@ -36,7 +36,6 @@ from tests.system.cluster.repairs import (
     change,
     give_up_the_value,
     lines,
-    put,
     store_of,
     wait_repaired,
 )

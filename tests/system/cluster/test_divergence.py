@@ -14,7 +14,7 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.messages import pattern, says, wording
 from tests.support.waiting import wait_until
 from tests.system.cluster.checks import check_when_whole
-from tests.system.cluster.clients import Traffic, client
+from tests.system.cluster.clients import Traffic, client, put
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.repairs import (
     DIVERGE,
@@ -23,7 +23,6 @@ from tests.system.cluster.repairs import (
     change,
     id_of,
     lines,
-    put,
     repair,
     store_of,
     wait_repaired,

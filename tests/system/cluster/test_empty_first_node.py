@@ -14,7 +14,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.cli.cluster.status import ask_node
 from kvshim.recovery.offline.second_writer import ALLOW_RUNNING
 from kvshim.store.backend.member_file import read_member
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.messages import says, wording
 from tests.support.receiver import Receiver
 from tests.support.terminal import commands_in, paste_all

@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.messages import says, wording
 from tests.support.verdicts import wait_for_verdict
-from tests.system.cluster.repairs import put
+from tests.system.cluster.clients import put
 
 
 @pytest.mark.timeout(300)

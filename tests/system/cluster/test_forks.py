@@ -22,7 +22,8 @@ from raft.storage.summary import summarize
 from tests.support.previous_versions import RELEASES, Previous
 from tests.support.terminal import paste_all, placed_commands, steps_in
 from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
-from tests.system.cluster.forks import forked_nodes, keys, put, wait_for_choices
+from tests.system.cluster.clients import put_when_serving
+from tests.system.cluster.forks import forked_nodes, keys, wait_for_choices
 from tests.system.cluster.joined_nodes import Node, join_all, run, wait_on_nodes
 from tests.system.cluster.versions import previous  # noqa: F401 - a fixture
 
@@ -80,7 +81,7 @@ def test_advice_for_a_fork_keeps_the_history_of_the_standby(forked: tuple[Node, 
         node.stop_cleanly(SECONDS_MAX)
     paste_all(recover)
     standby.start()
-    put(standby, b"later")
+    put_when_serving(standby, b"later")
     shutil.rmtree(voter.data)
     join_all(standby, [voter])
 
@@ -104,7 +105,7 @@ def test_fork_outlasts_a_restart_and_holds_up_no_backup(forked: tuple[Node, Node
         standby.tail,
     )
     voter.start()
-    put(voter, b"later")
+    put_when_serving(voter, b"later")
 
     wait_sender(voter.data, after=time.time())
     assert wait_for_choices(voter) == choices
@@ -117,14 +118,14 @@ def test_sole_voter_with_a_fork_serves_after_a_restart_without_its_rival(tmp_pat
     node = Node(tmp_path, "one")
     try:
         node.start()
-        put(node, b"before")
+        put_when_serving(node, b"before")
         node.stop_cleanly(SECONDS_MAX)
         log = summarize(path := node.data / "raft.db")
         with closing(apsw.Connection(str(path))) as db:
             save_fork(db, log.cluster_id, Fork(7, log.commit_index, log.last_index, "a reason"))
 
         node.start()
-        put(node, b"later")
+        put_when_serving(node, b"later")
 
         assert keys(node) == {b"before", b"later"}
     finally:

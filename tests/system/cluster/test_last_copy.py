@@ -22,8 +22,8 @@ from tests.support.datastore import ETCDCTL
 from tests.support.messages import says, wording
 from tests.support.terminal import command_in, paste
 from tests.support.waiting import wait_until
-from tests.system.cluster.clients import client
-from tests.system.cluster.forks import keys, put
+from tests.system.cluster.clients import client, put_when_serving
+from tests.system.cluster.forks import keys
 from tests.system.cluster.joined_nodes import Node, TlsNode, join_all, run, wait_on_nodes
 from tests.system.cluster.moved_directory import REFUSAL, move, wait_for_refusal, while_paused
 
@@ -62,7 +62,7 @@ def status(node, code):
 
 @pytest.mark.ci
 def test_deleted_log_refuses_every_kind_of_write_and_serves_the_rest(node, tmp_path):
-    put(node, b"key")
+    put_when_serving(node, b"key")
     lease = node.ask("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600), pb.LeaseGrantResponse).ID
     move(node, tmp_path / "larger")
     wait_for_refusal(node)
@@ -120,7 +120,7 @@ def test_no_lease_expires_while_writes_are_refused(node, tmp_path):
 def test_rename_defragmentation_and_reuse_of_the_log_refuse_nothing(node, tmp_path):
     renamed = node.data.rename(tmp_path / "renamed")
     wait_until(lambda: LogEvent.DATA_DIR_MISSING in node.log.read_text(), 30, node.tail)
-    put(node, b"renamed")
+    put_when_serving(node, b"renamed")
     renamed.rename(node.data)
     with client(node.target) as etcd:
         for _ in range(150):
@@ -129,7 +129,7 @@ def test_rename_defragmentation_and_reuse_of_the_log_refuse_nothing(node, tmp_pa
     etcdctl(node, "defrag")
     time.sleep(2 * CHECK_SECONDS)
 
-    put(node, b"later")
+    put_when_serving(node, b"later")
     assert LogEvent.LOG_DELETED not in node.log.read_text()
 
 
@@ -143,7 +143,7 @@ def test_one_of_three_voters_behaves_as_before(node, tmp_path, stack):
     move(deleted, tmp_path / "larger")
     wait_until(lambda: LogEvent.DATA_DIR_MISSING in deleted.log.read_text(), 30, deleted.tail)
     copy = copied(covered)
-    put(deleted, b"later")
+    put_when_serving(deleted, b"later")
     assert keys(covered) == {b"later"}
     while_paused(covered, f"mv {covered.data} {tmp_path}/hidden && mv {copy} {covered.data}")
 
@@ -178,10 +178,10 @@ def refusal_of(node):
 @needs_root
 @pytest.mark.parametrize("harm", ["true", ": >raft.db-entries"], ids=["whole", "torn"])
 def test_node_waits_under_its_old_copy_and_serves_again_after_the_unmount(node, stack, harm):
-    put(node, b"earlier")
+    put_when_serving(node, b"earlier")
     paste(harm, cwd=(copy := copied(node)))
     before = fingerprint(copy)
-    put(node, b"later")
+    put_when_serving(node, b"later")
 
     mount(copy, node, stack)
 
@@ -193,7 +193,7 @@ def test_node_waits_under_its_old_copy_and_serves_again_after_the_unmount(node, 
     assert says(page, wording("data_dir.old_copy_page"))
     assert LogEvent.OLD_COPY_MOUNTED in node.log.read_text()
     paste(command_in(advice, "umount"))
-    put(node, b"resumed")
+    put_when_serving(node, b"resumed")
     assert keys(node) == {b"earlier", b"later", b"resumed"}
     assert node.running
     assert fingerprint(copy) == before
@@ -204,7 +204,7 @@ def test_advice_names_a_mount_above_the_data_directory(tmp_path, stack):
     (disk := tmp_path / "my disk").mkdir()
     node = started(Node(disk, "one"), stack)
     while_paused(node, shell("cp", "-a", disk, tmp_path / "copy"))
-    put(node, b"later")
+    put_when_serving(node, b"later")
     paste(shell("mount", "--bind", tmp_path / "copy", disk))
     stack.callback(subprocess.run, ["umount", "--lazy", "--quiet", disk], check=False)
 
@@ -216,7 +216,7 @@ def test_advice_names_a_mount_above_the_data_directory(tmp_path, stack):
 @pytest.mark.parametrize("has_noticed", [False, True])
 def test_node_that_is_stopped_under_its_old_copy_writes_nothing_there(node, stack, has_noticed):
     before = fingerprint(copy := copied(node))
-    put(node, b"later")
+    put_when_serving(node, b"later")
     node.pause()
     mount(copy, node, stack)
     if has_noticed:
@@ -266,7 +266,7 @@ def test_node_exits_under_the_shorter_log_of_another_cluster_with_its_ids(tmp_pa
     ours, theirs = (json.loads((each / "member.json").read_text()) for each in (node.data, disk))
     assert all(ours[key] == theirs[key] for key in ("cluster_id", "member_id"))
     for _ in range(30):
-        put(node, b"key")
+        put_when_serving(node, b"key")
 
     while_paused(node, f"mv {node.data} {tmp_path}/hidden && mv {disk} {node.data}")
 

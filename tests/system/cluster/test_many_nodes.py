@@ -16,6 +16,7 @@ from statistics import mean
 import pytest
 
 from kvshim.pb.etcd import rpc_pb2
+from tests.system.cluster.clients import put
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
 
 COUNT = int(os.environ.get("KVSHIM_MANY", "9"))
@@ -52,10 +53,6 @@ def rss_mib(node: Node) -> float:
 def missing(node: Node) -> list[tuple[str, str]]:
     """Name and role of the members that the leader does not reach."""
     return [(str(m["name"]), str(m["role"])) for m in node.status() if not m["reached"]]
-
-
-def put(node: Node, value: bytes) -> None:
-    node.ask("KV/Put", rpc_pb2.PutRequest(key=b"key", value=value), rpc_pb2.PutResponse)
 
 
 def get(node: Node) -> bytes:
@@ -96,10 +93,10 @@ def test_many_nodes_join_serve_and_replace_lost_members(nodes: list[Node]) -> No
     voters = [m["failure_domain"] for m in first.status() if m["role"] == "voter"]
     assert len(set(voters)) == 3
 
-    put(first, b"0")
+    put(first.target, b"key", b"0")
     for number, node in enumerate(others, start=1):
         wait_on_nodes(lambda node=node: get(node), f"{node.name} serves nobody")  # type: ignore[misc]
-        put(node, b"%d" % number)
+        put(node.target, b"key", b"%d" % number)
         assert get(first) == b"%d" % number
 
     shares = idle_costs(nodes)

@@ -17,8 +17,8 @@ from tests.support.messages import says, wording
 from tests.support.terminal import command_in, commands_in, paste, paste_all, restore_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.backup_checks import SECONDS_MAX
-from tests.system.cluster.clients import client
-from tests.system.cluster.forks import keys, put
+from tests.system.cluster.clients import client, put_when_serving
+from tests.system.cluster.forks import keys
 from tests.system.cluster.joined_nodes import Node, TlsNode, join_all, run, wait_on_nodes
 from tests.system.cluster.moved_directory import (
     advice_of,
@@ -66,7 +66,10 @@ def require_keys(node, *expected):
 
 def test_status_follows_the_directory_through_two_moves(tmp_path, stack):
     node = started(Node(tmp_path, "one"), stack)
-    for name, write in (("first", lambda: put(node, b"later")), ("second", lambda: None)):
+    for name, write in (
+        ("first", lambda: put_when_serving(node, b"later")),
+        ("second", lambda: None),
+    ):
         move(node, tmp_path / name, write)
         wait_for_refusal(node)
         advice = advice_of(node)
@@ -86,9 +89,9 @@ def test_advice_keeps_the_writes_of_a_voter_with_a_standby(tmp_path, stack):
     stack.callback(lambda: standby.running and standby.kill())
     join_all(voter, [standby])
     wait_on_nodes(lambda: all(each["lag_entries"] == 0 for each in voter.status()), standby.tail)
-    move(voter, tmp_path / "larger", lambda: put(voter, b"later"))
+    move(voter, tmp_path / "larger", lambda: put_when_serving(voter, b"later"))
     wait_for_refusal(voter)
-    put(standby, b"forwarded")
+    put_when_serving(standby, b"forwarded")
     advice = advice_of(standby)
     assert "on one, stop the node" in advice
 
@@ -118,8 +121,8 @@ def test_advice_lets_clients_of_the_clusters_ca_back_in(tmp_path, stack):
 )
 def test_advice_keeps_the_writes_of_a_deleted_log(tmp_path, stack, loss):
     node = started(Node(tmp_path, "one"), stack)
-    put(node, b"earlier")
-    put(node, b"later")
+    put_when_serving(node, b"earlier")
+    put_when_serving(node, b"later")
     paste(loss, cwd=node.data)
     wait_for_refusal(node)
 
@@ -131,7 +134,7 @@ def test_advice_keeps_the_writes_of_a_deleted_log(tmp_path, stack, loss):
 def test_undoing_a_rename_keeps_the_writes_without_a_restore(tmp_path, stack):
     node = started(Node(tmp_path, "one"), stack)
     renamed = node.data.rename(tmp_path / "renamed")
-    put(node, b"later")
+    put_when_serving(node, b"later")
     assert says(advice_of(node, renamed), wording("diagnosis.undo_rename"))
 
     renamed.rename(node.data)
@@ -144,9 +147,9 @@ def test_undoing_a_rename_keeps_the_writes_without_a_restore(tmp_path, stack):
 
 def test_advice_keeps_the_writes_of_a_deleted_directory(tmp_path, stack):
     node = started(Node(tmp_path, "one"), stack)
-    put(node, b"earlier")
+    put_when_serving(node, b"earlier")
     renamed = node.data.rename(tmp_path / "renamed")
-    put(node, b"later")
+    put_when_serving(node, b"later")
     paste(f"rm -r {renamed}")
     wait_for_refusal(node)
 
@@ -164,7 +167,7 @@ def test_advice_keeps_the_writes_of_a_deleted_directory(tmp_path, stack):
 def test_node_keeps_refusing_writes_to_the_full_disk_that_it_was_moved_from(tmp_path, stack):
     full = new_disk(tmp_path / "full", stack)
     node = started(Node(full, "one"), stack)
-    put(node, b"key")
+    put_when_serving(node, b"key")
     with (full / "filler").open("wb") as filler:
         os.posix_fallocate(filler.fileno(), 0, disk_usage(full).free - CRITICAL_BYTES // 4)
 
@@ -177,7 +180,7 @@ def test_node_keeps_refusing_writes_to_the_full_disk_that_it_was_moved_from(tmp_
     advice = advice_of(node)
     assert says(advice, wording("diagnosis.disk_full"))
     follow(advice, node)
-    put(node, b"later")
+    put_when_serving(node, b"later")
     require_keys(node, b"key", b"later")
 
 

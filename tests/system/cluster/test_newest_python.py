@@ -12,8 +12,8 @@ from tests.support.datastore import BUILD_DIR
 from tests.support.messages import says, wording
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
-from tests.system.cluster.backup_checks import put, restored_keys, wait_sender
-from tests.system.cluster.clients import client
+from tests.system.cluster.backup_checks import restored_keys, wait_sender
+from tests.system.cluster.clients import client, put
 from tests.system.released.nodes import SECONDS_MAX, Version, fetch, peer_flags
 
 PROGRAM = BUILD_DIR / "newest/bin/kvshim"

@@ -16,7 +16,7 @@ from tests.support.datastore import ETCDCTL
 from tests.support.messages import says, wording
 from tests.support.terminal import command_in, paste, steps_in
 from tests.support.waiting import wait_until
-from tests.system.cluster.clients import client
+from tests.system.cluster.clients import client, put
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
 from tests.system.cluster.repairs import (
     CHANGE,
@@ -24,7 +24,6 @@ from tests.system.cluster.repairs import (
     change,
     give_up_the_value,
     id_of,
-    put,
     store_of,
     writable,
 )

@@ -43,7 +43,7 @@ from tests.support.page_damage import (
 from tests.support.receiver import Receiver
 from tests.support.terminal import command_in, paste
 from tests.support.waiting import wait_until
-from tests.system.cluster.clients import client
+from tests.system.cluster.clients import client, put
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
@@ -52,7 +52,6 @@ from tests.system.cluster.repairs import (
     alarms,
     id_of,
     lines,
-    put,
     repair,
     store_of,
     wait_repaired,

@@ -22,6 +22,7 @@ from tests.support.previous_versions import RELEASES, NoHistory, previous_versio
 from tests.support.program import KVSHIM
 from tests.support.terminal import command_in, paste
 from tests.support.waiting import wait_until
+from tests.system.cluster.clients import put
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.damage import (
@@ -34,7 +35,6 @@ from tests.system.cluster.damage import (
     wait_logged,
 )
 from tests.system.cluster.member import Member
-from tests.system.cluster.repairs import put
 from tests.system.cluster.versions import set_version
 
 

@@ -20,7 +20,7 @@ from raft.storage.log_storage import LogStorage
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 from tests.system.cluster.checks import check_when_whole
-from tests.system.cluster.clients import Traffic, client
+from tests.system.cluster.clients import Traffic, client, put
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
@@ -33,7 +33,6 @@ from tests.system.cluster.repairs import (
     change,
     id_of,
     lines,
-    put,
     repair,
     store_of,
     wait_repaired,

@@ -13,7 +13,7 @@ import pytest
 
 from kvshim.cli.cluster.status import ask_node
 from kvshim.store.backend.repairs import RECORD_NAME, REPAIRS_MAX, Part, begin_repair, end_repair
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.messages import says, wording
 from tests.support.terminal import command_in, paste
 from tests.support.verdicts import wait_for_verdict

@@ -18,6 +18,7 @@ from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 from tests.support.process import http_get
+from tests.system.cluster.clients import put_when_serving
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.joined_nodes import Node, command, join_all, run, wait_on_nodes
 from tests.system.cluster.member import Member
@@ -31,12 +32,8 @@ def client_of(server: Member | Node) -> closing[EtcdClient]:
 
 
 def put(server: Member | Node, keys: str) -> None:
-    def write(key: str) -> object:
-        with client_of(server) as client:
-            return client.put(key.encode(), b"value")
-
     for key in keys:
-        wait_on_nodes(lambda key=key: write(key), server.tail)
+        put_when_serving(server, key.encode())
 
 
 def wait_for_keys(server: Member | Node, keys: str) -> None:

@@ -14,7 +14,7 @@ from kvshim.store.backend.repairs import recorded_repairs
 from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 from tests.support.waiting import wait_until
-from tests.system.cluster.clients import client
+from tests.system.cluster.clients import client, put
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.member import Member
@@ -24,7 +24,6 @@ from tests.system.cluster.repairs import (
     SECONDS_MAX,
     change,
     lines,
-    put,
     store_of,
     wait_repaired,
     writable,

@@ -21,7 +21,7 @@ from tests.support.messages import says, wording
 from tests.support.terminal import commands_in
 from tests.support.waiting import wait_until
 from tests.system.cluster import roles
-from tests.system.cluster.clients import client
+from tests.system.cluster.clients import client, put
 from tests.system.cluster.joined_nodes import command, error_of, join_all, wait_on_nodes
 from tests.system.cluster.member_changes import with_learner
 from tests.system.cluster.repairs import (
@@ -33,7 +33,6 @@ from tests.system.cluster.repairs import (
     damage_and_notice,
     id_of,
     lines,
-    put,
     wait_withdrawn,
     writable,
 )

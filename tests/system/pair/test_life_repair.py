@@ -12,7 +12,7 @@ from kvshim.store.backend.files import remove_database
 from tests.support.datastore import BUILD_DIR
 from tests.support.terminal import commands_in, paste_all, restore_in
 from tests.support.waiting import wait_until
-from tests.system.cluster.clients import client
+from tests.system.cluster.clients import client, put
 from tests.system.cluster.damage import (
     KEYS,
     flip_a_bit_of_the_last_write,
@@ -29,7 +29,6 @@ from tests.system.cluster.repairs import (
     change,
     damage_and_notice,
     lines,
-    put,
     store_of,
     wait_repaired,
     wait_withdrawn,

@@ -18,7 +18,7 @@ from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.datadir import LOCK_NAME
 from kvshim.store.backend.last_backup import COPY_NAME
-from tests.serving.transport.certs import Authority
+from tests.support.authority import Authority
 from tests.support.hung_share import needs_share
 from tests.support.messages import says, wording
 from tests.support.process import http_get

@@ -23,9 +23,9 @@ from tests.serving.transport import call_cases as calls
 from tests.serving.transport import server_cases as server
 from tests.serving.transport import serving as served_by
 from tests.serving.transport import tls_cases as tls
-from tests.serving.transport.certs import Authority
 from tests.serving.transport.serving import LogBook, serving, unary
 from tests.serving.transport.tls_cases import authority
+from tests.support.authority import Authority
 from tests.support.messages import pattern, wording
 
 ONE, TWO = MemberId(1), MemberId(2)

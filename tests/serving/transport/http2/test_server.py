@@ -13,9 +13,9 @@ from kvshim.serving.transport.http2.limits import Http2Limits
 from kvshim.serving.transport.http2.server import Http2Server
 from tests.serving.transport import server_cases as server
 from tests.serving.transport import tls_cases as tls
-from tests.serving.transport.certs import Authority
 from tests.serving.transport.serving import RANGE, SERVICE, LogBook, Served, serving, unary
 from tests.serving.transport.tls_cases import authority
+from tests.support.authority import Authority
 from tests.support.messages import wording
 from tests.support.waiting import async_wait_until
 

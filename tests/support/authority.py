@@ -56,6 +56,7 @@ class Authority:
         has_key_usage: bool = True,
         parent: "Authority | None" = None,
         days: int = 1,
+        since: datetime | None = None,
     ) -> None:
         self._directory = directory
         self._key = ec.generate_private_key(ec.SECP256R1())
@@ -66,7 +67,7 @@ class Authority:
             .issuer_name((parent or self)._name)
             .public_key(self._key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(datetime.now(UTC) - DAY)
+            .not_valid_before(since or datetime.now(UTC) - DAY)
             .not_valid_after(datetime.now(UTC) + days * DAY)
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
             .add_extension(
@@ -88,6 +89,7 @@ class Authority:
         not_after: datetime | None = None,
         password: bytes | None = None,
         raw_hosts: bytes | None = None,
+        organization: str = "",
     ) -> Issued:
         """A certificate for both directions; issuing a name again replaces its files.
 
@@ -96,7 +98,7 @@ class Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         builder = (
             x509.CertificateBuilder()
-            .subject_name(_name(name))
+            .subject_name(_name(name, organization))
             .issuer_name(self._name)
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
@@ -148,8 +150,9 @@ class Authority:
         return path
 
 
-def _name(name: str) -> x509.Name:
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+def _name(name: str, organization: str = "") -> x509.Name:
+    parts = {NameOID.COMMON_NAME: name, NameOID.ORGANIZATION_NAME: organization}
+    return x509.Name([x509.NameAttribute(oid, text) for oid, text in parts.items() if text])
 
 
 def _usage(*, sign_certificates: bool) -> x509.KeyUsage:
