@@ -180,6 +180,15 @@ FIGURES: Sequence[Figure] = (
     _low("waits", "waits_reapply_seconds", "kubectl apply of changed objects, s"),
     _low("waits3", "waits3_get_ms", "three endpoints: mean time of a GET, ms", 1, _ratio(0.1)),
     _low("waits3", "waits3_list_ms", "three endpoints: mean time of a LIST, ms", 1, _ratio(0.1)),
+    *(
+        _low("progress", f"progress{members}_{name}", f"{layout}: {label}", digits)
+        for members, layout in ((1, "one member"), (3, "three endpoints"))
+        for name, label, digits in (
+            ("responses", "responses without events", 0),
+            ("store_seconds", "CPU of the store, s", 1),
+            ("api_server_seconds", "CPU of the API server, s", 1),
+        )
+    ),
     _rate("load", "create_per_second", "creates a second", _ratio(1.3)),
     _rate("load", "update_per_second", "updates a second", _ratio(1.3)),
     _rate("load", "delete_per_second", "deletes a second", _ratio(1.3)),

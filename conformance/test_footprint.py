@@ -8,7 +8,7 @@ from bench import load, paced
 from bench.footprint.stores import running
 from bench.goals import shown
 from bench.load import LoadError
-from bench.measure import cost, day, kubernetes, upkeep, waits
+from bench.measure import cost, day, kubernetes, progress, upkeep, waits
 from bench.scale import Scale
 from bench.trial import Contender
 from tests.support.datastore import Kind
@@ -21,6 +21,8 @@ SMALL = Scale(
     kube_rest_seconds=2,
     kube_idle_seconds=6,
     burst_after_seconds=2,
+    progress_nodes=2,
+    progress_pods=15,
     read_seconds=1,
     applied_objects=6,
     listed_keys=1000,
@@ -95,4 +97,15 @@ def test_reads_and_kubectl_apply_give_every_figure(contender: Contender, tmp_pat
     (outcome,) = waits.waits(SMALL, [contender], tmp_path)
 
     assert list(outcome.figures) == [figure.name for figure in shown(["waits"])]
+    assert all(value > 0 for value in outcome.figures.values())
+
+
+@pytest.mark.nightly(part="kubernetes-1.38")
+@pytest.mark.timeout(1800)
+def test_price_of_early_progress_gives_every_figure(tmp_path: Path) -> None:
+    (outcome,) = progress.progress(
+        SMALL, [Contender("kvshim", Kind.KVSHIM, Kind.KVSHIM.binary)], tmp_path
+    )
+
+    assert list(outcome.figures) == [figure.name for figure in shown(["progress"])]
     assert all(value > 0 for value in outcome.figures.values())

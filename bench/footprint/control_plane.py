@@ -97,14 +97,21 @@ class ControlPlane:
 
 @contextmanager
 def control_plane(
-    store: Store, directory: Path, nodes: int, compact_seconds: float = 300
+    store: Store,
+    directory: Path,
+    nodes: int,
+    compact_seconds: float = 300,
+    api_server: Path | None = None,
 ) -> Iterator[ControlPlane]:
     """Run a control plane with leader election until the block ends. Wait for it before use."""
     programs = controllers.programs()
     flags = [f"--etcd-compaction-interval={compact_seconds:g}s", "--event-ttl=1h", "--v=0"]
     endpoints = Endpoints(store.client_urls, store.tls)
     apiserver = ApiServer(
-        endpoints, directory / "kubernetes", flags, program=programs / "kube-apiserver"
+        endpoints,
+        directory / "kubernetes",
+        flags,
+        program=api_server or programs / "kube-apiserver",
     )
     with ExitStack() as stack:
         stack.callback(apiserver.kill)

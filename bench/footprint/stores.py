@@ -32,6 +32,9 @@ KINE_DEFAULTS = (
 COUNTERS = {
     "etcd_network_client_grpc_received_bytes_total": "request bytes",
     "etcd_debugging_mvcc_events_total": "events",
+    "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds_count": (
+        "responses without events"
+    ),
     "etcd_disk_wal_fsync_duration_seconds_count": "syncs",
 }
 

@@ -26,7 +26,8 @@ from conformance.kubernetes import controllers
 from conformance.kubernetes.apiserver import ApiServer, Endpoints
 from conformance.kubernetes.client import ApiClient, Object
 
-API_SERVER = build.TARGETS["kube-apiserver-1.38"]
+API_SERVERS = {37: "kube-apiserver", 38: "kube-apiserver-1.38"}
+FIRST_WITH_CACHED_GETS = 38
 READS_PER_SECOND = 15
 READERS = 5
 """They take turns. A single client would send late after a slow response, and then wait longer."""
@@ -37,17 +38,24 @@ CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 
 
+def api_server_program(scale: Scale) -> Path:
+    """Build the chosen kube-apiserver, unless it is up to date."""
+    if (name := API_SERVERS.get(scale.api_server_minor)) is None:
+        raise LoadError("--api-server-minor must be 37 or 38")
+    build.build(build.TARGETS[name])
+    return build.binary(name)
+
+
 def waits(scale: Scale, contenders: Sequence[Contender], directory: Path) -> list[Outcome]:
     """Time GETs, consistent LISTs and two runs of `kubectl apply`, on one member."""
-    build.build(API_SERVER)
     controllers.programs()
     return [_waits(scale, contender, directory / contender.name) for contender in contenders]
 
 
 def _waits(scale: Scale, contender: Contender, home: Path) -> Outcome:
-    with _api_server(contender, 1, home) as apiserver, _renewing(apiserver) as revisions:
+    with _api_server(scale, contender, 1, home) as apiserver, _renewing(apiserver) as revisions:
         began = time.monotonic()
-        reads = _reads(apiserver, revisions, round(scale.read_seconds * READS_PER_SECOND))
+        reads = _reads(scale, apiserver, revisions)
         first = _apply(apiserver, scale.applied_objects, "first", "created")
         second = _apply(apiserver, scale.applied_objects, "second", "configured")
         writes_per_second = len(revisions) / (time.monotonic() - began)
@@ -58,25 +66,27 @@ def _waits(scale: Scale, contender: Contender, home: Path) -> Outcome:
 
 def waits_of_three(scale: Scale, contenders: Sequence[Contender], directory: Path) -> list[Outcome]:
     """Time GETs and consistent LISTs of an API server that has the endpoints of three members."""
-    build.build(API_SERVER)
     return [_waits_of_three(scale, each, directory / each.name) for each in contenders]
 
 
 def _waits_of_three(scale: Scale, contender: Contender, home: Path) -> Outcome:
-    with _api_server(contender, 3, home) as apiserver, _renewing(apiserver) as revisions:
-        reads = _reads(apiserver, revisions, round(scale.read_seconds * READS_PER_SECOND))
+    with _api_server(scale, contender, 3, home) as apiserver, _renewing(apiserver) as revisions:
+        reads = _reads(scale, apiserver, revisions)
     figures = {f"waits3_{name}": statistics.mean(times_ms) for name, times_ms in reads.items()}
     return Outcome(figures, {"reads": reads})
 
 
 @contextmanager
-def _api_server(contender: Contender, members: int, home: Path) -> Iterator[ApiServer]:
+def _api_server(
+    scale: Scale, contender: Contender, members: int, home: Path
+) -> Iterator[ApiServer]:
+    program = api_server_program(scale)
     with running(contender, members, home) as store, ExitStack() as stack:
         apiserver = ApiServer(
             Endpoints(store.client_urls, store.tls),
             home / "kubernetes",
             ["--etcd-compaction-interval=5m", "--v=0"],
-            program=build.binary(API_SERVER.name),
+            program=program,
         )
         stack.callback(apiserver.kill)
         apiserver.start(SECONDS_MAX)
@@ -111,8 +121,9 @@ def _renewing(apiserver: ApiServer) -> Iterator[Sequence[int]]:
             renewing.result()
 
 
-def _reads(apiserver: ApiServer, revisions: Sequence[int], count: int) -> dict[str, list[float]]:
+def _reads(scale: Scale, apiserver: ApiServer, revisions: Sequence[int]) -> dict[str, list[float]]:
     """Return the milliseconds of each GET and each LIST, by the end of the figure's name."""
+    count = round(scale.read_seconds * READS_PER_SECOND)
     with apiserver.client() as api:
         stored = [
             api.create(CONFIG_MAPS, {"metadata": {"name": f"read-{n}"}, "data": {"a": "x" * 1024}})
@@ -139,8 +150,9 @@ def _reads(apiserver: ApiServer, revisions: Sequence[int], count: int) -> dict[s
     cached = apiserver.metric_sum(
         "apiserver_watch_cache_consistent_read_total", resource="configmaps", fallback="false"
     )
-    if cached < 2 * count:
-        raise LoadError(f"the watch cache served only {cached:.0f} of {2 * count} reads")
+    expected = 2 * count if scale.api_server_minor >= FIRST_WITH_CACHED_GETS else count
+    if cached < expected:
+        raise LoadError(f"the watch cache served only {cached:.0f} of {expected} reads")
     return times
 
 
@@ -197,5 +209,5 @@ def _apply(apiserver: ApiServer, count: int, release: str, result: str) -> float
     return seconds
 
 
-WAITS = Measurement("waits", "reads and kubectl apply under Kubernetes 1.38", SideBySide(waits))
+WAITS = Measurement("waits", "reads and kubectl apply under Kubernetes", SideBySide(waits))
 WAITS3 = Measurement("waits3", "the same reads with three endpoints", SideBySide(waits_of_three))
