@@ -228,7 +228,7 @@ def _backups_in(status: NodeStatus) -> CheckLine | None:
         return failed(
             "Backups are off. Turn them on, on every server. This folder is lost with its machine;"
             " docs/backups.md shows how to encrypt them in a share or a bucket:",
-            f"kvshim install-service --backup-to={LOCAL_BACKUPS}",
+            f"kvshim install-service --backup-to={shell(LOCAL_BACKUPS)}",
         )
     for cause in status.health.causes:
         if cause.code in (

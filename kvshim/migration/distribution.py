@@ -174,8 +174,8 @@ def draft_of(path: Path) -> Path:
 
 def commit_draft(path: Path) -> list[str]:
     """After a power cut, the file has all of its old content, or all of the new."""
-    file, folder = shell(path), shell(path.parent)
-    return [f"sync -f {folder}", f"mv -T {file}{{.new,}}", f"sync -f {folder}"]
+    sync = shell("sync", "-f", path.parent)
+    return [sync, f"mv -T {shell(path)}{{.new,}}", sync]
 
 
 def write_lines(lines: Sequence[str], redirection: str) -> str:

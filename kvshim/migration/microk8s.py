@@ -165,13 +165,13 @@ class MicroK8s(MicroK8sSettings, Distribution):
         files = (certificates / name for name in ("ca.crt", "client.crt", "client.key"))
         values = zip(ETCD_FLAGS, (ENDPOINT, *files), strict=True)
         flags = [f"--{name}={shell(value)}" for name, value in values]
-        args, draft = shell(self.api_server_args), shell(draft_of(self.api_server_args))
+        args, draft = self.api_server_args, shell(draft_of(self.api_server_args))
         return [
-            f"! grep -q '^[^#]*kine.sock' {args} ||\n  cp -p {args}{{,.before-kvshim}}",
-            f"cp -p {args}{{,.new}}",
+            f"! grep -q '^[^#]*kine.sock' {shell(args)} ||\n  cp -p {shell(args)}{{,.before-kvshim}}",
+            f"cp -p {shell(args)}{{,.new}}",
             f"sed -i -E '/^\\s*{names}/d' \\\n  {draft}",
             write_lines(["", *flags], f">> {draft}"),
-            *commit_draft(self.api_server_args),
+            *commit_draft(args),
         ]
 
     def _from_files(

@@ -132,9 +132,9 @@ class Move:
 
     def _set_import_aside(self) -> None:
         """Only the files move, since the directory may be a mount point or a link."""
-        folder, old = shell(self.data_dir), shell(f"{self.data_dir}{ABANDONED}-XXXX")
-        if is_dir(self.data_dir):
-            run_step([f'old=$(mktemp -d {old}) && mv {folder}/* "$old" && sync -f "$old"'])
+        folder, old = self.data_dir, shell(f"{self.data_dir}{ABANDONED}-XXXX")
+        if is_dir(folder):
+            run_step([f'old=$(mktemp -d {old}) && mv {shell(folder)}/* "$old" && sync -f "$old"'])
 
     def _is_started(self) -> bool:
         shown = systemctl("show", "--property", "ActiveState", "--value", self.found.unit)

@@ -78,7 +78,7 @@ def broken_promises(
     `corrections` has for each excused fact the start of its note in `changelog`.
     """
     for fact, release in sorted(record.items()):
-        if release != UNRELEASED and fact not in facts and fact not in corrections:
+        if release != UNRELEASED and not _holds(fact, facts) and fact not in corrections:
             yield f"{release} had this, and it is gone or has changed: {fact}"
     sections = re.findall(rf"(?ms)^{CORRECTIONS_HEADING} .*?(?=^#|\Z)", changelog)
     notes = [" ".join(note.split()) for text in sections for note in re.split(r"(?m)^- ", text)[1:]]
@@ -87,6 +87,11 @@ def broken_promises(
             yield f"this correction excuses nothing: {fact}"
         elif not passage or not any(note.startswith(passage) for note in notes):
             yield f'no note under "{CORRECTIONS_HEADING}" begins with "{passage}": {fact}'
+
+
+def _holds(fact: str, facts: Collection[str]) -> bool:
+    """A command that no longer requires an option still takes every command line that it took."""
+    return fact in facts or re.sub(r"^(option .* requires) --.*", r"\1 no option", fact) in facts
 
 
 def main() -> None:

@@ -109,6 +109,13 @@ def test_correction_needs_its_note_in_the_changelog(passage: str, excused: bool)
     assert len(broken) == (0 if excused else 1)
 
 
+def test_required_option_may_become_optional_but_not_the_other_way():
+    one, two, none = (f"option a requires {each}" for each in ("--x", "--x, --y", "no option"))
+    assert not list(broken_promises({one: "0.1.0"}, {none}, {}, ""))
+    assert list(broken_promises({none: "0.1.0"}, {one}, {}, ""))
+    assert list(broken_promises({one: "0.1.0"}, {two}, {}, ""))
+
+
 def test_correction_of_a_fact_that_holds_or_was_never_released_is_refused():
     corrections = dict.fromkeys(("holds", "unknown"), "The sum")
     assert len(list(broken_promises({"holds": "0.1.0"}, {"holds"}, corrections, NOTES))) == 2
