@@ -167,7 +167,8 @@ class MicroK8s(MicroK8sSettings, Distribution):
         flags = [f"--{name}={shell(value)}" for name, value in values]
         args, draft = self.api_server_args, shell(draft_of(self.api_server_args))
         return [
-            f"! grep -q '^[^#]*kine.sock' {shell(args)} ||\n  cp -p {shell(args)}{{,.before-kvshim}}",
+            f"! grep -q '^[^#]*kine.sock' {shell(args)} ||\n"
+            f"  cp -p {shell(args)}{{,.before-kvshim}}",
             f"cp -p {shell(args)}{{,.new}}",
             f"sed -i -E '/^\\s*{names}/d' \\\n  {draft}",
             write_lines(["", *flags], f">> {draft}"),
