@@ -33,6 +33,7 @@ from kvshim.cli.output import say
 from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.operator.admin_socket import AdminError, NoAnswer
 from kvshim.config.backup_url import check_backup_url
+from kvshim.config.managed_files import CONNECTION_VARIABLE
 from kvshim.config.normalize import normalize_variable
 from kvshim.config.service_variables import is_service_data_dir, service_setting, service_variables
 from raft.paths import exists, is_dir
@@ -221,20 +222,19 @@ def service_key_files() -> list[Path]:
 def use_service_credentials(data_dir: Path | None = None) -> None:
     """Take the service's settings for each object store for which the shell has none.
 
-    They are taken as a set, so its credentials go only to its endpoint. `data_dir` may be that of
-    another node, which has other settings.
+    They are taken as a set, so its credentials go only to its endpoint. Its proxy and CAs are
+    defaults, unless the shell has its own object store. `data_dir` may be that of another node,
+    which has other settings.
     """
     if data_dir is not None and not is_service_data_dir(data_dir):
         return
+    saved = service_variables()
+    if not any(name.startswith(_CLOUD_PREFIXES) for name in os.environ):
+        for name in filter(CONNECTION_VARIABLE.fullmatch, saved):
+            os.environ.setdefault(name, saved[name])
     for prefix in _CLOUD_PREFIXES:
         if not any(name.startswith(prefix) for name in os.environ):
-            os.environ.update(
-                {
-                    name: text
-                    for name, text in service_variables().items()
-                    if name.startswith(prefix)
-                }
-            )
+            os.environ.update({name: saved[name] for name in saved if name.startswith(prefix)})
 
 
 def check_pin(name: str | None) -> str:

@@ -19,6 +19,9 @@ KEY_FLAG: Final = "backup-key-file"
 RETENTION_FLAGS: Final = ("backup-keep", "backup-keep-daily")
 FETCHED_FLAGS: Final = ("backup-to", *RETENTION_FLAGS, *MANAGED_FILES)
 
+CONNECTION_VARIABLE: Final = re.compile(r"(?i)(https?|all|no)_proxy|SSL_CERT_(FILE|DIR)")
+"""Names that concern the connection to any object store."""
+
 _CLOUD_PREFIXES: Final = {"s3": "AWS_", "az": "AZURE_", "gs": "GOOGLE_"}
 
 

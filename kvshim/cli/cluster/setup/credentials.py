@@ -8,7 +8,6 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
 
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.destination.object_settings import CLOUDS, Cloud, endpoint_of
@@ -26,11 +25,9 @@ from kvshim.cli.destination_questions import (
 )
 from kvshim.cli.output import say
 from kvshim.config.backup_url import CLOUD_FILES
-from kvshim.config.managed_files import MANAGED_DIR, credentials_for
+from kvshim.config.managed_files import CONNECTION_VARIABLE, MANAGED_DIR, credentials_for
 from kvshim.config.service_variables import service_variables
 from raft.paths import is_file
-
-_CONNECTION: Final = re.compile(r"(?i)(https?|all|no)_proxy|SSL_CERT_(FILE|DIR)")
 
 
 @dataclass(slots=True, repr=False)
@@ -59,7 +56,9 @@ class BucketCredentials:
             plan.put_credentials(new)
         for name in credentials_for(url, os.environ):
             del os.environ[name]
-        os.environ.update({n: text for n, text in variables.items() if _CONNECTION.fullmatch(n)})
+        os.environ.update(
+            {n: variables[n] for n in filter(CONNECTION_VARIABLE.fullmatch, variables)}
+        )
         os.environ.update(new or saved)
 
     def note_failure(self, error: DestinationError) -> None:
