@@ -258,7 +258,7 @@ def _restore_or_preview(request: _Request, data_dir: Path | None, *, dry_run: bo
         return 0
     if request.rehearses:
         node = _rehearse(request, file, rehearsal_flags(request.flags, data_dir))
-        say(*start_lines(node, starts=request.starts), *rehearsal_lines(node))
+        say(*start_lines(node, starts=request.starts, is_rehearsal=True), *rehearsal_lines(node))
     else:
         node = as_sole_member(given_flags(request.flags, data_dir, starts=request.starts))
         if in_place:

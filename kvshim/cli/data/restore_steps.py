@@ -41,10 +41,12 @@ def new_cluster_lines(made: RestoredMember, *, is_rehearsal: bool) -> Iterator[s
         yield "The backup requires no login. If you ran `etcdctl auth enable` later, run it again."
 
 
-def start_lines(flags: NodeFlags, *, starts: bool) -> Iterator[str]:
+def start_lines(flags: NodeFlags, *, starts: bool, is_rehearsal: bool = False) -> Iterator[str]:
     """The command that starts the node."""
     command = ["kvshim", "install-service"] if flags.as_service else ["kvshim"]
-    if flags.by_setup:
+    if is_rehearsal:
+        command = as_root("kvshim").split()
+    elif flags.by_setup:
         command = _setup_command(flags.config.backup)
     yield "Starting the node. To start it again later:" if starts else "Start the node:"
     yield f"  {shell(*command, *flags.arguments())}"
@@ -221,12 +223,13 @@ def rehearsal_lines(flags: NodeFlags) -> Iterator[str]:
     data_dir, tls = config.data_dir.absolute(), config.client_tls
     etcdctl = ["etcdctl", f"--endpoints={config.advertise_client_urls[0]}"]
     yield "This is a rehearsal: it never sends or deletes backups. When it runs, check the data:"
-    yield f"  kvshim status {shell(f'--data-dir={data_dir}')}"
+    yield f"  {as_root('kvshim status')} {shell(f'--data-dir={data_dir}')}"
     if tls.uses_cluster_ca:
         folder = data_dir.with_name(f"{data_dir.name}-client")
-        yield f"  {_certs_command(flags, str(folder))}"
+        yield f"  {as_root(_certs_command(flags, str(folder)))}"
         files = {"cacert": "ca.crt", "cert": "client.crt", "key": "client.key"}
         etcdctl += [f"--{option}={folder / name}" for option, name in files.items()]
+        etcdctl[:1] = as_root("etcdctl").split()  # only their owner reads these files
     yield f"  {shell(*etcdctl, 'get', '', '--prefix', '--keys-only', '--limit=10')}"
     yield f"When you are done, stop it and delete {data_dir}."
 

@@ -426,6 +426,25 @@ def test_saved_credentials_go_only_to_the_saved_endpoint(machine, name):
     assert os.environ.items() >= saved.items()
 
 
+def test_saved_proxy_and_ca_go_with_the_saved_credentials(machine):
+    saved = {"HTTPS_PROXY": "http://127.0.0.1:1", "SSL_CERT_FILE": "/etc/kvshim/ca.crt"}
+    machine.save(AWS_ACCESS_KEY_ID="saved", NO_PROXY="saved", **saved)
+    os.environ.update(AWS_ACCESS_KEY_ID="own", NO_PROXY="own")
+    use_service_credentials()
+    assert not os.environ.keys() & saved
+    del os.environ["AWS_ACCESS_KEY_ID"]
+    use_service_credentials()
+    assert os.environ.items() >= (saved | {"NO_PROXY": "own"}).items()
+
+
+def test_rehearsal_under_sudo_prints_its_commands_with_sudo(machine):
+    machine.become_node()
+    os.environ["SUDO_USER"] = "user"
+    output = machine.restore("--rehearse", "--data-dir", machine.root / "new", "--", "--client-tls")
+    commands = [line.split()[:2] for line in output.splitlines() if line.startswith("  ")]
+    assert commands[-4:] == [["sudo", "kvshim"]] * 3 + [["sudo", "etcdctl"]]
+
+
 # -- The other machines
 
 
