@@ -26,11 +26,14 @@ once more."""
 _EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 _DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 
-READ_TO_REQUEST_SECONDS: Final = 0.025
+READ_TO_REQUEST_SECONDS: Final = 0.05
 """A progress request this soon after a read is taken to be for that read."""
 
 ONE_ENDPOINT_REQUESTS: Final = 5
 """So many such requests in a row show that the client reads only here (ADR 0073)."""
+
+REQUESTS_AFTER_WRONG_GUESS: Final = 100
+"""It takes this many for a client that seemed to read only here, and then did not."""
 
 
 class StreamHub(Protocol):
@@ -73,7 +76,7 @@ class WatchStream:
         self._parked: OrderedDict[Watcher, None] = OrderedDict()
         self._next_id = 0
         self._read_at = -math.inf
-        self._requests_after_reads = 0  # in a row
+        self._requests_to_guess = ONE_ENDPOINT_REQUESTS  # counts down
         self._watcher_bytes = 0
         self._interval = progress_interval
         self._timer = self._loop.call_later(progress_interval, self._tick)
@@ -148,9 +151,13 @@ class WatchStream:
         A client whose requests always follow a read here has no other endpoint. The notifications
         after its reads are enough.
         """
-        follows_read = self._loop.time() - self._read_at < READ_TO_REQUEST_SECONDS
-        self._requests_after_reads = self._requests_after_reads + 1 if follows_read else 0
-        if self._requests_after_reads >= ONE_ENDPOINT_REQUESTS:
+        if self._loop.time() - self._read_at < READ_TO_REQUEST_SECONDS:
+            self._requests_to_guess = max(self._requests_to_guess - 1, 0)
+        elif self._requests_to_guess:
+            self._requests_to_guess = max(self._requests_to_guess, ONE_ENDPOINT_REQUESTS)
+        else:
+            self._requests_to_guess = REQUESTS_AFTER_WRONG_GUESS
+        if not self._requests_to_guess:
             return
         for watcher in self._notified.values():
             if watcher.phase is not Phase.CANCELLED and watcher.spec.wants_early_progress:

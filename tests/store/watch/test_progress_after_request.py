@@ -272,7 +272,26 @@ async def test_client_whose_reads_all_come_here_gets_nothing_extra(node: Node) -
 
 
 @virtual_time
-@pytest.mark.parametrize(("peer", "late_seconds"), [("another", 0.002), ("test", 0.05)])
+async def test_client_that_has_read_elsewhere_is_not_soon_taken_for_such_a_client_again(
+    node: Node,
+) -> None:
+    """A script that reads without a pause through three endpoints always has a recent read here."""
+    client = await watching(node)
+    await ask_after_reads(node, client, peer="test", late_seconds=0.002)
+    await asyncio.sleep(0.1)
+    await request(client)
+    for _ in range(15):
+        await ask_after_reads(node, client, peer="test", late_seconds=0.002)
+    node.put(b"/nodes/a")
+    assert await progress(client) == node.hub.revision
+    for _ in range(5):
+        await ask_after_reads(node, client, peer="test", late_seconds=0.002)
+    node.put(b"/nodes/a")
+    await client.silent()
+
+
+@virtual_time
+@pytest.mark.parametrize(("peer", "late_seconds"), [("another", 0.002), ("test", 0.06)])
 async def test_other_reads_do_not_end_the_notifications(
     node: Node, peer: str, late_seconds: float
 ) -> None:
