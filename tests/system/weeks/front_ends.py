@@ -12,6 +12,7 @@ from typing import Any
 import grpc
 
 from kvshim.logs import LogEvent
+from kvshim.node.front_ends.cache import DIFFERS
 from tests.system.weeks.database import DatabaseMachine
 from tests.system.weeks.machine import Machine
 from tests.system.weeks.model import Effect, Harm, Model
@@ -60,6 +61,7 @@ class FrontEndSite(Site):
         self.database = DatabaseMachine(self.memory / "database", self.logs)
         self._flags += (f"--datastore-endpoint-file={self.database.url_file}",)
         self._may_give_up_until: dict[str, float] = {}
+        self.chores.append(self._repair_wrong_writer)
 
     def is_id_of(self, name: str, member_id: int | None) -> bool:
         """A front end always answers from its own cache, whatever its id is now."""
@@ -75,7 +77,22 @@ class FrontEndSite(Site):
 
     def _may_exit(self, machine: Machine) -> bool:
         may_give_up = self.patience.fair_seconds < self._may_give_up_until.get(machine.name, 0)
-        return (may_give_up and LogEvent.READY not in machine.output) or super()._may_exit(machine)
+        has_given_up = may_give_up and LogEvent.READY not in machine.output
+        return has_given_up or self._has_lost_tie(machine) or super()._may_exit(machine)
+
+    def _has_lost_tie(self, machine: Machine) -> bool:
+        """Two cannot outvote a writer with unnoticed damage (docs/limits.md#front-ends)."""
+        is_tie = len(self.model.members) == 2 and self.leader != machine.name
+        has_differed = machine.last_exit is not None and DIFFERS in machine.last_exit.stderr
+        return is_tie and has_differed and self.ids.get(self.leader) in self.distrusted
+
+    def _repair_wrong_writer(self) -> str:
+        """Do what that page says, once for each such exit."""
+        for machine in filter(self._has_lost_tie, self.members):
+            say("  the operator repairs the writer", self.leader)
+            if not self.machines[self.leader].run("kvshim repair").refusal:
+                machine.last_exit = None
+        return "a tie may still come"
 
     def _observe_roles(self) -> None:
         self.model.voters = self.model.members - self.model.absent

@@ -18,6 +18,7 @@ WEEK = (
     "three/postgres 1 frozen-disk:leader+2 partition:leader+1 database-crash all-images "
     "database-vanishes+1 lost-disk:a database-restart dead-page:leader"
 )
+TIE = "standby/users/postgres 3895968 damaged-page:a+1 damaged-page:a+1 one-way:leader+1"
 
 
 def three(*conditions, **harms):
@@ -62,3 +63,15 @@ def test_week_of_front_ends_is_clean_and_leaves_no_database(tmp_path):
     data = re.search(r"postgres -D (\S+)", (tmp_path / "processes.txt").read_text())[1]
     assert not Path(data).exists()
     wait_until(lambda: subprocess.run(["pgrep", "--full", data], check=False).returncode == 1, 60)
+
+
+@pytest.mark.nightly(part="weeks")
+@pytest.mark.timeout(900)
+def test_repair_of_the_writer_ends_a_tie_of_two_front_ends(tmp_path):
+    """The seed flips a bit in the writer's table of users, which has no checksum."""
+    week = Week.parse(TIE)
+    if reason := why_unavailable(week.variants):
+        pytest.skip(reason)
+    result = launch(week, tmp_path)
+    assert result.verdict == Verdict.CLEAN, log_tail(tmp_path / STORY)
+    assert "the operator repairs the writer" in (tmp_path / STORY).read_text()
