@@ -251,7 +251,8 @@ def _remembered(config: Config, own_id: int, note: MemberNote) -> list[Member]:
     if not lists_all_founders:
         raise StartupError(
             f"the store in {config.data_dir} is missing, and --initial-cluster does not list the "
-            "cluster's initial members: pass the original --initial-cluster"
+            "cluster's initial members: pass the original --initial-cluster, even if their "
+            "addresses have changed since"
         )
     return members
 

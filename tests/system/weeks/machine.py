@@ -62,6 +62,8 @@ class Machine(Server):
         self.target = f"{self.link.client_host}:2379"
         self.probe_url = f"http://{self.target}"
         self.flags: list[str] = []
+        self.original_list = ""
+        """The flag --initial-cluster with which it founded the cluster."""
         self.is_auto = False
         """It runs with `auto`, or with `auto-join` where `flags` forbid a new cluster."""
         self.is_enabled = False

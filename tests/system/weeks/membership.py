@@ -28,13 +28,17 @@ def peer_url(site: Site, machine: Machine) -> str:
 
 def set_peer_flags(site: Site, machine: Machine, members: Iterable[Machine]) -> None:
     url = peer_url(site, machine)
-    everyone = ",".join(f"{member.name}={peer_url(site, member)}" for member in members)
     listens = (
         url.replace(machine.link.peer_host, "0.0.0.0") if Variant.DNS in site.variants else url
     )
     machine.set_flags(f"--listen-peer-urls={listens}", f"--initial-advertise-peer-urls={url}")
     if site.by_flags:
-        machine.set_flags(f"--initial-cluster={everyone}")
+        machine.set_flags(_list_flag(site, members))
+
+
+def _list_flag(site: Site, members: Iterable[Machine]) -> str:
+    everyone = ",".join(f"{member.name}={peer_url(site, member)}" for member in members)
+    return f"--initial-cluster={everyone}"
 
 
 def form(site: Site) -> None:
@@ -43,6 +47,7 @@ def form(site: Site) -> None:
     for machine in founders:
         if site.by_flags:
             set_peer_flags(site, machine, founders)
+            machine.original_list = _list_flag(site, founders)
         _start_member(site, machine)
     for machine in founders:
         _require_writes(site, machine)

@@ -125,6 +125,13 @@ def test_week_has_a_true_restore_point_and_status(line, tmp_path):
 
 
 @pytest.mark.nightly(part="weeks")
+def test_store_lost_after_all_members_moved_is_rebuilt_with_the_original_list(tmp_path):
+    result, story = decided(Week.parse("three/flags 2 all-new-addresses lost-store:b"), tmp_path)
+    assert result.verdict == Verdict.CLEAN, story
+    assert "as advised, on b: start it with the original --initial-cluster" in story
+
+
+@pytest.mark.nightly(part="weeks")
 def test_week_with_auto_heals_a_lost_disk_without_a_command(tmp_path):
     result = launch(
         Week.parse("three/auto/users 1 lost-disk:leader power-cut:leader join"), tmp_path

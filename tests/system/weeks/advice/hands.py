@@ -114,6 +114,13 @@ class Hands:
             machine.set_flags(EXISTING)
         self.start(machine, step)
 
+    def start_with_original_list(self, machine: Machine, step: Instruction) -> None:
+        if not machine.original_list:
+            raise Violation(Broken.ADVICE, f"{machine.name} is no initial member: {step}")
+        machine.stop()
+        machine.set_flags(machine.original_list)
+        self.start(machine, step)
+
     def start_empty(self, machine: Machine, step: Instruction) -> None:
         self._emptied.clear()  # it founds a cluster, and joins none
         added = r"--initial-cluster-state=|--.*-peer-urls=https"
@@ -279,6 +286,7 @@ _ACTIONS: dict[str, Callable[[Hands, Machine, Instruction], None]] = {
     "also stop |stop (all|the) other members": Hands.stop_others,
     ".* as that command says": Hands.read_output,
     "start (it|the node) with the printed": Hands.start_added,
+    "start it with the original --initial-cluster": Hands.start_with_original_list,
     "start (the|this) node": Hands.start,
     "remove any other members from --initial-cluster, .*and start": Hands.start_alone,
     "start an empty cluster": Hands.start_empty,

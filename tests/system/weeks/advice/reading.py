@@ -30,6 +30,7 @@ _SENTENCES = {
         "then on a voter, add it: `etcdctl member add NAME --peer-urls=URL`",
         "then start the node with the printed settings",
     ),
+    "pass the original --initial-cluster": ("start it with the original --initial-cluster",),
     r"compare them with the other members: (`.*?`)": (
         "stop the node",
         r"find the newest data: \1",
