@@ -126,8 +126,9 @@ def test_week_has_a_true_restore_point_and_status(line, tmp_path):
 
 @pytest.mark.nightly(part="weeks")
 def test_store_lost_after_all_members_moved_is_rebuilt_with_the_original_list(tmp_path):
-    result, story = decided(Week.parse("three/flags 2 all-new-addresses lost-store:b"), tmp_path)
-    assert result.verdict == Verdict.CLEAN, story
+    result = launch(Week.parse("three/flags 2 all-new-addresses lost-store:b"), tmp_path)
+    assert result.verdict == Verdict.CLEAN, log_tail(tmp_path / STORY)
+    story = (tmp_path / STORY).read_text()
     assert "as advised, on b: start it with the original --initial-cluster" in story
 
 
