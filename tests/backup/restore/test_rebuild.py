@@ -215,7 +215,7 @@ async def test_replay_uses_another_file_with_the_entries_of_a_damaged_one(
 ) -> None:
     timeline = await found(source)
     damaged = timeline.changes[2]
-    source.sent = EntryName(damaged.first - 6, 2)
+    source.sent = EntryName(damaged.first - 1, 2)  # so that the damaged file is tried first
     await source.send(70)  # another member took over, and sent some of it again
     (tmp_path / "place" / timeline.folder / damaged.file).write_bytes(b"no")
     store, replayed = await rebuilt(source, tmp_path / "1.db")
