@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from kvshim.store.backend.version_ids import SUB_BITS
+
 
 def _are(kind: str, columns: str) -> str:
     return " AND ".join([f"typeof({column}) = '{kind}'" for column in columns.split()])
@@ -25,6 +27,7 @@ NEWEST_ID: Final = "SELECT ifnull(max(id), 0) FROM history"
 # These have no checksums, so only impossible values show.
 SMALL_TABLES: Final = f"""SELECT
     {_in_all("state", "compacted <= compact_revision AND compact_revision <= revision")}
+    AND {_in_all("state", f"compact_cursor <= (compact_revision + 1) << {SUB_BITS}")}
     AND {_in_all("leases", _are("integer", "id ttl remaining_ttl"))}
     AND {_in_all("alarms", _are("integer", "member type"))}
     AND {_in_all("meta", _are("text", "name") + " AND " + _are("blob", "value"))}"""

@@ -152,6 +152,17 @@ def test_scrub_finds_a_lease_whose_ttl_is_not_a_number(driver: Driver) -> None:
     assert [fault.location for fault in scrub(driver)] == ["the small tables"]
 
 
+def test_scrub_finds_a_compaction_that_is_past_the_compact_revision(driver: Driver) -> None:
+    """Hashes and long lists would fail as if their revision were compacted."""
+    for _ in range(3):
+        driver.put(b"key")
+    driver.compact(3)
+    driver.upkeep()
+    assert scrub(driver) == []
+    driver.store.backend.writer.run("UPDATE state SET compact_cursor = compact_cursor + 1")
+    assert [fault.location for fault in scrub(driver)] == ["the small tables"]
+
+
 @pytest.mark.tiny_limits
 def test_scrub_finds_flipped_bit(filled: Driver) -> None:
     filled.close()
