@@ -535,7 +535,7 @@ versions: $(UV) ## try the lowest and the newest libraries that pyproject.toml a
 
 define TRY_VERSIONS
 $(UV) venv --quiet --clear --python $(2) build/versions/$(1)
-$(UV) pip install --quiet --python build/versions/$(1) --upgrade --resolution $(1) -e '.[test]'
+$(UV) pip install --quiet --python build/versions/$(1) --upgrade --resolution $(1) -e '.[test,wheel]'
 $(UV) pip freeze --quiet --python build/versions/$(1) --exclude-editable
 $(call in_turn,build/versions/$(1)/bin/python -m pytest $(VERSIONS_TESTS),not nightly)
 endef
