@@ -260,7 +260,10 @@ class BackupSender:
         if self.progress.position is None:
             await self._destination.open()
             await self._wait_for_timeline()
-        return await self.full_backups.make(pin)
+        done = await self.full_backups.make(pin)
+        if not self.sends:  # no later send will show that the destination works again
+            self._send_failure = ""
+        return done
 
     async def prune(self, *, dry_run: bool) -> PruneReply:
         """Apply the retention now."""

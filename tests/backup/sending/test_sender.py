@@ -546,3 +546,20 @@ async def test_relieved_sender_forgets_only_a_failure_for_lack_of_a_leader(
     member.uptime_skipped += sender.RETRY_SECONDS
     await member.sender.send()
     assert bool(member.sender.report().error) == (lost == "destination")
+
+
+async def test_relieved_sender_forgets_its_failure_once_backup_now_works(pair, monkeypatch):
+    """Status tells the user to check with that command, and `kvshim setup` runs it."""
+    monkeypatch.setattr(sender, "FAILURE_SECONDS", 3600)
+    await pair.write()
+    member = pair.member
+    member.place._fail_at_random = Mock(side_effect=DestinationError("503"))
+    pair.source.write(1)
+    await async_wait_until(lambda: member.sender.failure, 30)
+    member.assignment.ask = lambda *_: Assignment(may_send=False)
+    await async_wait_until(lambda: not member.sender.sends, 30)
+    member.place._fail_at_random = Mock()
+    assert member.sender.report().error
+
+    await member.sender.back_up_now()
+    await async_wait_until(lambda: not member.sender.report().error, 10)
