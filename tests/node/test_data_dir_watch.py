@@ -49,6 +49,8 @@ def test_node_exits_without_an_orderly_stop_if_other_data_covers_its_directory(
 @pytest.mark.long
 def test_node_keeps_serving_the_last_copy_of_a_missing_directory(tmp_path):
     with Datastore(Kind.KVSHIM, tmp_path) as node, closing(EtcdClient(node.target)) as client:
+        # A new node creates this file just after it begins to serve.
+        wait_until((node.data_dir / "raft.db-entries").exists, 60, node.tail)
         client.put(b"key", b"value")
 
         shutil.rmtree(node.data_dir.rename(tmp_path / "deleted"))
