@@ -21,8 +21,17 @@ AS_ETCD_RUN = ("unshare", "--pid", "--fork", "--mount-proc", "sh", "-ec", WITH_M
 
 
 def unreadable(directory: Path) -> list[str]:
-    """The entries on which kubeadm 1.38 fails: it opens all but folders."""
-    return [path.name for path in directory.rglob("*") if not (path.is_dir() or path.is_file())]
+    """The entries on which kubeadm 1.38 fails: it opens all but folders.
+
+    It tries again if the node has renamed a file meanwhile, so the types are those of the listing.
+    """
+    names = []
+    for entry in os.scandir(directory):
+        if entry.is_dir():
+            names += unreadable(Path(entry.path))
+        elif not entry.is_file():
+            names.append(entry.name)
+    return names
 
 
 @pytest.fixture
