@@ -5,6 +5,14 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
+from kvshim.store.backend.disk_reserve import RESERVE_BYTES, RESERVE_NAME
+
+
+def has_reserve(data: Path) -> bool:
+    """Whether a node has taken all of its reserve. The file exists before that."""
+    reserve = data / RESERVE_NAME
+    return reserve.exists() and reserve.stat().st_size == RESERVE_BYTES
+
 
 class SmallDisk:
     """A small file system for one member's data. Only root can create it."""

@@ -17,7 +17,6 @@ from kvshim.cluster.upkeep.disk_space import CHECK_SECONDS
 from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.backend.datadir import DataDir, InUse
-from kvshim.store.backend.disk_reserve import RESERVE_NAME
 from tests.support.datastore import ETCDCTL
 from tests.support.messages import says, wording
 from tests.support.terminal import command_in, paste
@@ -26,6 +25,7 @@ from tests.system.cluster.clients import client, put_when_serving
 from tests.system.cluster.forks import keys
 from tests.system.cluster.joined_nodes import Node, TlsNode, join_all, run, wait_on_nodes
 from tests.system.cluster.moved_directory import REFUSAL, move, wait_for_refusal, while_paused
+from tests.system.cluster.small_disk import has_reserve
 
 pytestmark = [
     pytest.mark.long,
@@ -43,7 +43,7 @@ def stack():
 def started(node, stack):
     node.start()
     stack.callback(lambda: node.running and node.kill())
-    wait_on_nodes(lambda: node.status() and (node.data / RESERVE_NAME).exists(), node.tail)
+    wait_on_nodes(lambda: node.status() and has_reserve(node.data), node.tail)
     return node
 
 

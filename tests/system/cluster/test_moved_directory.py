@@ -11,7 +11,7 @@ import pytest
 from kvshim.cluster.upkeep.disk_space import CHECK_SECONDS, CRITICAL_BYTES
 from kvshim.logs import LogEvent
 from kvshim.store.backend.datadir import DataDir, InUse
-from kvshim.store.backend.disk_reserve import RESERVE_NAME, disk_usage
+from kvshim.store.backend.disk_reserve import disk_usage
 from tests.support.datastore import ETCDCTL
 from tests.support.messages import says, wording
 from tests.support.terminal import command_in, commands_in, paste, paste_all, restore_in
@@ -26,7 +26,7 @@ from tests.system.cluster.moved_directory import (
     restore_as_advised,
     wait_for_refusal,
 )
-from tests.system.cluster.small_disk import SmallDisk
+from tests.system.cluster.small_disk import SmallDisk, has_reserve
 
 pytestmark = pytest.mark.skipif(not ETCDCTL.exists(), reason="needs build/etcdctl")
 
@@ -40,7 +40,7 @@ def stack():
 def started(node, stack):
     node.start()
     stack.callback(lambda: node.running and node.kill())
-    wait_on_nodes(lambda: node.status() and (node.data / RESERVE_NAME).exists(), node.tail)
+    wait_on_nodes(lambda: node.status() and has_reserve(node.data), node.tail)
     return node
 
 

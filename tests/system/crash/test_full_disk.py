@@ -15,6 +15,7 @@ from kvshim.store.backend.disk_reserve import RESERVE_NAME, disk_usage
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.waiting import wait_until
+from tests.system.cluster.small_disk import has_reserve
 
 DISK_BYTES = 700 << 20
 LEFT_BYTES = 50 << 20
@@ -53,7 +54,7 @@ def fill_disk(file: Path, size: int) -> None:
 @pytest.mark.long
 def test_full_disk_refuses_writes_until_there_is_space(store: Datastore) -> None:
     data = store.directory / "data"
-    wait_until((data / RESERVE_NAME).exists)
+    wait_until(lambda: has_reserve(data))
     client = EtcdClient(store.target)
     assert not refusal(client, 1)
     assert not refusal(client, 2)
