@@ -65,6 +65,12 @@ def cuttable_network(pytestconfig: pytest.Config) -> NetworkKind:
 
 
 @pytest.fixture
+def stack() -> Iterator[ExitStack]:
+    with ExitStack() as opened:
+        yield opened
+
+
+@pytest.fixture
 def form(tmp_path: Path, pytestconfig: pytest.Config, seed: int) -> Iterator[FormCluster]:
     """Makes clusters with a leader, and ends them after the test."""
     formed: list[Cluster] = []
@@ -85,6 +91,6 @@ def form(tmp_path: Path, pytestconfig: pytest.Config, seed: int) -> Iterator[For
         return cluster
 
     yield make
-    with ExitStack() as stack:
+    with ExitStack() as closing:
         for cluster in formed:
-            stack.callback(cluster.close)
+            closing.callback(cluster.close)

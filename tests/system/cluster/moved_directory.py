@@ -9,8 +9,16 @@ from tests.support.terminal import command_in, paste, paste_all, restore_in
 from tests.system.cluster.backup_checks import SECONDS_MAX
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import run, wait_on_nodes
+from tests.system.cluster.small_disk import has_reserve
 
 REFUSAL = "etcdserver: unhealthy cluster"
+
+
+def started(node, stack):
+    node.start()
+    stack.callback(lambda: node.running and node.kill())
+    wait_on_nodes(lambda: node.status() and has_reserve(node.data), node.tail)
+    return node
 
 
 def move(node, target, meanwhile=lambda: None):

@@ -5,7 +5,6 @@ import os
 import signal
 import subprocess
 import time
-from contextlib import ExitStack
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
@@ -24,27 +23,19 @@ from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client, put_when_serving
 from tests.system.cluster.forks import keys
 from tests.system.cluster.joined_nodes import Node, TlsNode, join_all, run, wait_on_nodes
-from tests.system.cluster.moved_directory import REFUSAL, move, wait_for_refusal, while_paused
-from tests.system.cluster.small_disk import has_reserve
+from tests.system.cluster.moved_directory import (
+    REFUSAL,
+    move,
+    started,
+    wait_for_refusal,
+    while_paused,
+)
 
 pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(not ETCDCTL.exists(), reason="needs build/etcdctl"),
 ]
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-
-
-@pytest.fixture
-def stack():
-    with ExitStack() as opened:
-        yield opened
-
-
-def started(node, stack):
-    node.start()
-    stack.callback(lambda: node.running and node.kill())
-    wait_on_nodes(lambda: node.status() and has_reserve(node.data), node.tail)
-    return node
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 import json
 import os
 import time
-from contextlib import ExitStack
 
 import grpc
 import pytest
@@ -24,24 +23,12 @@ from tests.system.cluster.moved_directory import (
     advice_of,
     move,
     restore_as_advised,
+    started,
     wait_for_refusal,
 )
-from tests.system.cluster.small_disk import SmallDisk, has_reserve
+from tests.system.cluster.small_disk import SmallDisk
 
 pytestmark = pytest.mark.skipif(not ETCDCTL.exists(), reason="needs build/etcdctl")
-
-
-@pytest.fixture
-def stack():
-    with ExitStack() as opened:
-        yield opened
-
-
-def started(node, stack):
-    node.start()
-    stack.callback(lambda: node.running and node.kill())
-    wait_on_nodes(lambda: node.status() and has_reserve(node.data), node.tail)
-    return node
 
 
 def new_disk(folder, stack):
