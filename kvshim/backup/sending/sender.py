@@ -261,7 +261,7 @@ class BackupSender:
             await self._destination.open()
             await self._wait_for_timeline()
         done = await self.full_backups.make(pin)
-        if not self.sends:  # no later send will show that the destination works again
+        if done.verified and not self.sends:  # no later send will show that the destination works
             self._send_failure = ""
         return done
 

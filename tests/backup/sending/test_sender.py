@@ -548,7 +548,10 @@ async def test_relieved_sender_forgets_only_a_failure_for_lack_of_a_leader(
     assert bool(member.sender.report().error) == (lost == "destination")
 
 
-async def test_relieved_sender_forgets_its_failure_once_backup_now_works(pair, monkeypatch):
+@pytest.mark.parametrize("verified", [True, False])
+async def test_relieved_sender_forgets_its_failure_once_backup_now_is_verified(
+    pair, monkeypatch, verified
+):
     """Status tells the user to check with that command, and `kvshim setup` runs it."""
     monkeypatch.setattr(sender, "FAILURE_SECONDS", 3600)
     await pair.write()
@@ -561,5 +564,12 @@ async def test_relieved_sender_forgets_its_failure_once_backup_now_works(pair, m
     member.place._fail_at_random = Mock()
     assert member.sender.report().error
 
+    make = member.sender.full_backups.make
+
+    async def make_with_that_result(pin):
+        return replace(await make(pin), verified=verified)
+
+    monkeypatch.setattr(member.sender.full_backups, "make", make_with_that_result)
     await member.sender.back_up_now()
-    await async_wait_until(lambda: not member.sender.report().error, 10)
+    await member.sender.send()
+    assert bool(member.sender.report().error) != verified
