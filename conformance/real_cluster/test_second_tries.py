@@ -92,8 +92,9 @@ def first_machine(lab):
 
 
 def k3s_before_setup(lab):
+    """In a script. At a terminal, `setup` offers the move instead (test_move.py)."""
     with log_in(lab, add_machine(lab, 1)) as shell:
-        refusal = shell.run(f"{INSTALL_K3S} && {SETUP}", REFUSED)
+        refusal = shell.run(f"{INSTALL_K3S} && {SETUP} < /dev/null", REFUSED)
         assert says(refusal, wording("setup.other_store"))
         install_k3s(lab, shell, follow(shell, refusal, "if you have only just", SETUP))
     note_cluster(lab)
