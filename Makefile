@@ -214,7 +214,7 @@ lock: $(UV) ## update the pinned dependency versions in requirements/
 
 $(UV):
 	$(PYTHON) -m venv build/uv
-	build/uv/bin/python $(PIP_INSTALL) 'uv>=0.13,<0.14'
+	build/uv/bin/python $(PIP_INSTALL) 'uv>=0.14,<0.15'
 
 demo-ha: $(SETUP) ## demo: form a three-node cluster, then kill and restart its leader under load
 	$(BIN)/python -m bench.demo_ha
