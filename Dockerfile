@@ -1,7 +1,7 @@
 # Builds kvshim's images from a clone, with Docker alone. See docs/containers.md.
 # The images of a release come from `make image`: they are smaller, and have no shell.
 ARG BASE=debian:12-slim
-ARG GO=golang:1.26-bookworm
+ARG GO=golang:1.27-bookworm
 
 FROM ${BASE} AS python
 RUN apt-get update \

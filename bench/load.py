@@ -36,7 +36,7 @@ def build() -> None:
     try:
         subprocess.run(command, cwd=MODULE_DIR, env=environment, check=True)
     except FileNotFoundError:
-        raise LoadError("no `go` in PATH; the load generator needs Go 1.26 or newer") from None
+        raise LoadError("no `go` in PATH; the load generator needs Go 1.27 or newer") from None
     except subprocess.CalledProcessError as failure:
         raise LoadError(f"go failed with exit code {failure.returncode}") from None
 

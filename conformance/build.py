@@ -54,8 +54,6 @@ class Target:
     hint: str = ""
     tags: str = ""
     modfile: str = "go.mod"
-    toolchain: str = ""
-    """The version of Go to download and use, instead of the installed one."""
     verb: ClassVar[tuple[str, ...]] = ("build",)
 
 
@@ -82,13 +80,12 @@ def _kubernetes_ldflags(release: Kubernetes) -> str:
 
 
 def _for_138(target: Target) -> Target:
-    """The same sources with the modules of Kubernetes 1.38, which need Go 1.27."""
+    """The same sources with the modules of Kubernetes 1.38."""
     return replace(
         target,
         name=target.name + KUBERNETES["1.38"].suffix,
         tags="kubernetes_1.38",
         modfile="go-1.38.mod",
-        toolchain="go1.27.3",
     )
 
 
@@ -190,8 +187,6 @@ def _go(target: Target, verb: Sequence[str], arguments: Sequence[str]) -> str:
     """Run Go in the target's module, and return its output."""
     command = ["go", *verb, "-mod=readonly", f"-modfile={target.modfile}", *arguments]
     environment = {**os.environ, "CGO_ENABLED": "1" if target.name in WITH_C else "0"}
-    if target.toolchain:
-        environment["GOTOOLCHAIN"] = target.toolchain
     return subprocess.check_output(command, cwd=HERE / target.module, env=environment, text=True)
 
 
@@ -230,7 +225,7 @@ def main() -> int:
     if unknown := [name for name in names if name not in TARGETS]:
         parser.error(f"unknown target {unknown[0]!r}; choose from {', '.join(TARGETS)}")
     if shutil.which("go") is None:
-        print("build: no `go` in PATH; the conformance programs need Go 1.26 or newer")
+        print("build: no `go` in PATH; the conformance programs need Go 1.27 or newer")
         return 1
     for name in names:
         try:

@@ -55,7 +55,7 @@ def etcds() -> Interface:
 
 @functools.cache
 def run_program() -> str:
-    assert shutil.which("go"), "no `go` in PATH: conformance needs Go 1.26 or newer"
+    assert shutil.which("go"), "no `go` in PATH: conformance needs Go 1.27 or newer"
     PROGRAM.parent.mkdir(exist_ok=True)
     build = ["go", "build", "-mod=readonly", "-trimpath", "-buildvcs=false"]
     subprocess.run(

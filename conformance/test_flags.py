@@ -61,7 +61,7 @@ ETCDMAIN = {
 @functools.cache
 def etcd_flags() -> dict[str, dict[str, str]]:
     """The flags of etcd's package, by name."""
-    assert shutil.which("go"), "no `go` in PATH: conformance needs Go 1.26 or newer"
+    assert shutil.which("go"), "no `go` in PATH: conformance needs Go 1.27 or newer"
     PROGRAM.parent.mkdir(exist_ok=True)
     command = ["go", "build", "-mod=readonly", "-trimpath", "-buildvcs=false"]
     subprocess.run(

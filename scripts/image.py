@@ -86,7 +86,7 @@ def main() -> int:
         for name in (native, *others)
     }
     require("mmdebstrap", "to unpack Debian", "apt install mmdebstrap debian-archive-keyring")
-    require("go", "to build etcdctl and etcdutl", "install Go 1.26 or newer")
+    require("go", "to build etcdctl and etcdutl", "install Go 1.27 or newer")
     wanted.into.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as draft:
         for architecture, wheel in wheels.items():

@@ -46,26 +46,30 @@ jobs:
           fetch-depth: 0 # the upgrade tests run earlier commits
           persist-credentials: false
 
-      - name: Install Python 3.11, Java 17 and Maven
+      - name: Install Debian's Python, and Maven
         timeout-minutes: 10
         env:
           DEBIAN_FRONTEND: noninteractive
         run: |
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
           apt-get -qq update
-          apt-get -qq install --no-install-recommends -y \
-            python3-dev python3-venv openjdk-17-jdk-headless maven zstd
+          apt-get -qq install --no-install-recommends -y python3-dev python3-venv maven zstd
+
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "25"
 
       - id: go
         uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true # a go.mod may ask for a recent patch release
           cache: false
 
       - uses: actions/setup-node@v5 # for Azurite, the emulator of Azure Blob Storage
         with:
-          node-version: "20"
+          node-version: "26"
           package-manager-cache: false
 
       - uses: mamba-org/setup-micromamba@v2 # for other Pythons, SeaweedFS, rclone and Kubernetes

@@ -1,6 +1,6 @@
 module kvshim.dev/conformance/backup
 
-go 1.26
+go 1.27.0
 
 tool (
 	filippo.io/age/cmd/age

@@ -251,7 +251,7 @@ def _azurite(port: int, _: Path) -> list[str]:
 def install_azurite() -> None:
     """Install Azurite by npm, as package-lock.json says."""
     if shutil.which("npm") is None:
-        raise AssertionError("no `npm` in PATH; azurite needs Node 20")
+        raise AssertionError("no `npm` in PATH; azurite needs Node 26")
     inputs = {name: (HERE / name).read_text() for name in ("package.json", "package-lock.json")}
     _install_once(AZURITE, ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], inputs)
 

@@ -43,7 +43,7 @@ def go() -> list[str]:
 @cache
 def java() -> list[str]:
     if shutil.which("mvn") is None:
-        pytest.fail("no `mvn` in PATH; the story in Java needs Maven and Java 17")
+        pytest.fail("no `mvn` in PATH; the story in Java needs Maven and Java 25")
     command = ["mvn", "--batch-mode", "--quiet", f"--file={HERE / 'java'}", "compile"]
     options = " ".join((*SHORT_LIVED_JVM, os.environ.get("MAVEN_OPTS", "")))
     built = subprocess.run(

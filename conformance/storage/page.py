@@ -59,7 +59,7 @@ results differ from this section.
 `make test-all PART=kubernetes-1.38` runs [conformance/kubernetes](../../conformance/kubernetes) on
 kube-apiserver 1.38.0-rc.0, and the storage suites of `k8s.io/apiserver` 0.38.0. It also reads
 compressed objects with `kvshim show`, and copies a running node's data directory with kubeadm's
-function. Go downloads its version 1.27.3 for these builds. `TEST_KUBERNETES=1.38` selects the same
+function. `TEST_KUBERNETES=1.38` selects the same
 programs for a plain `pytest`.
 """,
 }[TESTED_MINOR]
