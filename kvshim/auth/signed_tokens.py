@@ -17,7 +17,6 @@ import jwt
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
-from jwt.algorithms import HMACAlgorithm
 
 from kvshim.auth.state import CallerIdentity
 from kvshim.base.errors import InvalidAuthToken, StartupError, VerifyOnly, os_errors_as
@@ -28,22 +27,6 @@ _Public: TypeAlias = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25
 
 _CURVES: Final = {"ES256": "secp256r1", "ES384": "secp384r1", "ES512": "secp521r1"}
 
-_HASHES: Final = {
-    "HS256": HMACAlgorithm.SHA256,
-    "HS384": HMACAlgorithm.SHA384,
-    "HS512": HMACAlgorithm.SHA512,
-}
-
-
-class _Secret(HMACAlgorithm):
-    """Accepts any bytes, as etcd does: PyJWT refuses a PEM file, though a secret one is a fine key.
-
-    A token cannot pass off its public key as a secret, since only one method is ever accepted.
-    """
-
-    def prepare_key(self, key: str | bytes) -> bytes:
-        return key.encode() if isinstance(key, str) else key
-
 
 class SignedTokens:
     """Creates and reads tokens by one method. Any thread. Raises `StartupError` for wrong keys."""
@@ -53,9 +36,6 @@ class SignedTokens:
         self._ttl_seconds = config.ttl_seconds
         self._signing, self._verifying = _keys(config)
         self._signatures = jwt.PyJWS([self._method])
-        if digest := _HASHES.get(self._method):
-            self._signatures.unregister_algorithm(self._method)
-            self._signatures.register_algorithm(self._method, _Secret(digest))
         # A short HMAC key is the operator's choice, as in etcd.
         warnings.filterwarnings("ignore", module=r"jwt|kvshim\.auth")
 
@@ -96,7 +76,7 @@ def _is_valid_now(claims: dict[str, object]) -> bool:
     return since <= now < until
 
 
-def _keys(config: SignedTokenConfig) -> tuple[_Private | bytes | None, _Public | bytes]:
+def _keys(config: SignedTokenConfig) -> tuple[jwt.Key | None, jwt.Key]:
     """(key to sign with, or None; key to verify with)."""
     private = _read(config.private_key_file)
     if config.sign_method.startswith("HS"):
@@ -105,7 +85,10 @@ def _keys(config: SignedTokenConfig) -> tuple[_Private | bytes | None, _Public |
                 f"--auth-token: {config.sign_method} requires priv-key=FILE, and the file must not"
                 " be empty"
             )
-        return private, private
+        # As in etcd, any bytes are a secret, even a PEM file. A token cannot pass off a public key
+        # as one, since only one method is ever accepted.
+        secret = jwt.Key.from_secret(private, config.sign_method)
+        return secret, secret
     public = _read(config.public_key_file)
     signing = _private_key(private, config) if private else None
     if public:
@@ -119,8 +102,9 @@ def _keys(config: SignedTokenConfig) -> tuple[_Private | bytes | None, _Public |
             "--auth-token: set pub-key=FILE to verify tokens, or priv-key=FILE to sign and verify"
             " them"
         )
-    _check_kind(verifying, config.sign_method)
-    return signing, verifying
+    method = config.sign_method
+    _check_kind(verifying, method)
+    return jwt.Key.load(signing, method) if signing else None, jwt.Key.load(verifying, method)
 
 
 def _read(path: Path | None) -> bytes:

@@ -25,6 +25,9 @@ from kvshim.config import SignedTokenConfig
 from tests.support.authority import Authority
 from tests.support.messages import says, wording
 
+SECRET = b"s" * 64
+KEY = jwt.Key.from_secret(SECRET)
+
 PEM, PLAIN = Encoding.PEM, NoEncryption()
 
 
@@ -102,13 +105,13 @@ def test_hmac_secret_may_be_any_bytes(tmp_path: Path, method: str):
 )
 def test_signed_token_outside_its_time_is_refused(tmp_path: Path, times: dict[str, object]):
     secret = tmp_path / "secret"
-    secret.write_bytes(b"s" * 64)
+    secret.write_bytes(SECRET)
     tokens = SignedTokens(SignedTokenConfig("HS256", None, secret, 300))
     claims = {"username": "ann", "revision": 7}
     encode = jwt.PyJWS().encode
-    assert tokens.read(encode(json.dumps(claims).encode(), b"s" * 64, "HS256")).user == "ann"
+    assert tokens.read(encode(json.dumps(claims).encode(), KEY, "HS256")).user == "ann"
     with pytest.raises(InvalidAuthToken):
-        tokens.read(encode(json.dumps(claims | times).encode(), b"s" * 64, "HS256"))
+        tokens.read(encode(json.dumps(claims | times).encode(), KEY, "HS256"))
 
 
 @pytest.mark.parametrize(
@@ -117,7 +120,7 @@ def test_signed_token_outside_its_time_is_refused(tmp_path: Path, times: dict[st
 )
 def test_signed_token_needs_a_name_and_a_revision(tmp_path: Path, wrong: dict[str, object]):
     secret = tmp_path / "secret"
-    secret.write_bytes(b"s" * 64)
+    secret.write_bytes(SECRET)
     tokens = SignedTokens(SignedTokenConfig("HS256", None, secret, 300))
     with pytest.raises(InvalidAuthToken):
-        tokens.read(jwt.encode({"username": "ann", "revision": 7} | wrong, b"s" * 64, "HS256"))
+        tokens.read(jwt.encode({"username": "ann", "revision": 7} | wrong, KEY, "HS256"))

@@ -99,6 +99,11 @@ def claims(token):
     return json.loads(base64.urlsafe_b64decode(body + "=" * (-len(body) % 4)))
 
 
+def signed(facts, key, method):
+    load = jwt.Key.from_secret if method.startswith("HS") else jwt.Key.load
+    return jwt.encode(facts, load(key, method), method)
+
+
 def encoded(part):
     return base64.urlsafe_b64encode(json.dumps(part).encode()).rstrip(b"=").decode()
 
@@ -137,10 +142,10 @@ def test_jwt_with_other_signature_is_refused(rsa_server, keys, clients):
         f"{head}.{body}.",
         f"{none}.{body}.",
         f"{confused}.{body}.{signature}",
-        jwt.encode(facts, other, "RS256"),
-        jwt.encode(facts, keys.rsa, "RS512"),
-        jwt.encode(facts, keys.rsa, "PS256"),
-        jwt.encode(facts, public[27:60], "HS256"),
+        signed(facts, other, "RS256"),
+        signed(facts, keys.rsa, "RS512"),
+        signed(facts, keys.rsa, "PS256"),
+        signed(facts, public[27:60], "HS256"),
         "abc.1",
         "",
     ):
@@ -160,14 +165,14 @@ def test_jwt_claims_are_checked(rsa_server, keys, clients):
         {**facts, "nbf": now + 60},
     ):
         with refused(INVALID_TOKEN):
-            clients(rsa_server, jwt.encode(bad, keys.rsa, "RS256")).put(b"a", b"1")
+            clients(rsa_server, signed(bad, keys.rsa, "RS256")).put(b"a", b"1")
     for good in (
         facts,
         {**facts, "iat": now + 60},
         {**facts, "aud": "x", "iss": "y"},
         {**facts, "sub": "x", "revision": float(revision)},
     ):
-        clients(rsa_server, jwt.encode(good, keys.rsa, "RS256")).put(b"a", b"1")
+        clients(rsa_server, signed(good, keys.rsa, "RS256")).put(b"a", b"1")
 
 
 def test_jwt_is_outdated_by_a_change_of_permissions(launch, keys, clients):
@@ -207,7 +212,7 @@ def test_jwt_login_needs_the_private_key(launch, keys, clients):
     with refused(VERIFY_ONLY):
         login(server, "ann", "ann")
     facts = {"username": "ann", "revision": auth(server, "Status").authRevision}
-    clients(server, jwt.encode(facts, keys.rsa, "RS256")).put(b"a", b"1")
+    clients(server, signed(facts, keys.rsa, "RS256")).put(b"a", b"1")
 
 
 def test_lease_without_keys_is_renewed_after_a_change_of_users(launch, keys, clients):
