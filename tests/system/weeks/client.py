@@ -107,6 +107,7 @@ class Client:
     ) -> None:
         self.name, self.etcd = name, etcd
         self.cache: dict[bytes, Version] = {}
+        self.has_watched = False
         self._ledger, self._distrusts = ledger, distrusts
         self._random = Random(name)
         self._cached_revision = 0
@@ -251,6 +252,7 @@ class Client:
                 if self._trusted(response).canceled:
                     self._cached_revision = 0
                     return
+                self.has_watched = True
                 for event in response.events:
                     self._apply(event)
 

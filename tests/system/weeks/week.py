@@ -92,8 +92,14 @@ class Run:
             reports = first.status().get("backups") or ()
             return "" if any(report["proved_ms"] for report in reports) else "there is no backup"
 
+        def lacks_watch() -> str:
+            """A watch that begins only after a fault cannot show what that fault skips."""
+            late = [m.name for m in machines if not site.clients[m.name].has_watched]
+            return f"no watch has begun on {late}" if late else ""
+
         if site.has_backups:
             site.patience.require(Broken.BACKUPS, 90, lacks_backup, 1)
+        site.patience.require(Broken.CACHE, 30, lacks_watch, 0.1)
         healing.heal(site)
 
     def _begin(self, turn: Turn, at: int) -> None:
