@@ -338,5 +338,7 @@ class SelfRepair:
                 # If the whole disk is gone, this write ends the node before it leaves an alarm.
                 with suppress(RequestError):
                     await context.proposals.list_alarms()
+                if damage is not self._damage:  # `kvshim repair` has replaced the store meanwhile
+                    return
             await context.proposals.raise_corrupt()
         damage.containment = Containment.SERVING

@@ -41,8 +41,8 @@ class Node:
         context.log = Mock(resign=AsyncMock(), status=lambda: Mock(refusal=self.refusal))
         self.refusal = ""
         (data_dir / "kv-1.db").touch()
-        self._new_store("")
-        self.replace = AsyncMock(side_effect=self._new_store)
+        self.new_store("")
+        self.replace = AsyncMock(side_effect=self.new_store)
         self.compare = AsyncMock(return_value=CompareReply(1, equal=True))
         self.outvoted_at = AsyncMock(return_value=None)
         self.others_suffice = AsyncMock(return_value=False)
@@ -54,7 +54,7 @@ class Node:
             Mock(suffice=self.others_suffice),
         )
 
-    def _new_store(self, _reason: str, **_options: bool) -> None:
+    def new_store(self, _reason: str, **_options: bool) -> None:
         self.context.store.backend = Mock(path=self.context.data_dir / "kv-1.db")
 
 
@@ -144,6 +144,17 @@ async def test_member_raises_the_alarm_once_its_log_answers(
     check.return_value = ""
     await node.repair.step()
     assert not node.repair.finding
+
+
+async def test_no_alarm_for_a_store_that_the_operator_has_just_repaired(tmp_path: Path) -> None:
+    """A store that is stuck applies nothing, so a proposal returns only after the repair."""
+    node = Node(tmp_path)
+    node.replace.side_effect = SharedDamage("all are damaged")
+    node.context.proposals.list_alarms.side_effect = lambda: node.new_store("kvshim repair")
+    node.repair.report("a bad page")
+    await node.repair.step()
+    assert not node.repair.finding
+    node.context.proposals.raise_corrupt.assert_not_awaited()
 
 
 async def test_reason_of_a_failed_repair_stays_during_the_next_attempt(
