@@ -106,10 +106,7 @@ class ChangeSender:
 
     async def _send_part(self, destination: Destination, position: Position, part: LogPart) -> None:
         progress, last = self._progress, part.entries[-1].index
-        moments = list(progress.moments.between(position.at.index, last))
-        newest = progress.moments.newest
-        if newest is not None and newest.index == last and newest not in moments:
-            moments.append(newest)
+        moments = progress.moments.to_upload(position.at.index, last)
         marked = list(with_rising_times(moments, position.time_ms))
         name, data = await asyncio.to_thread(
             encode_changes,

@@ -33,6 +33,7 @@ class Moments:
     def __init__(self) -> None:
         self._moments: list[TimeMark] = []
         self._gaps: list[Gap] = []
+        self._last_forgotten: TimeMark | None = None
         self.newest: TimeMark | None = None
         """The last recorded moment, even if it has no new entry."""
 
@@ -46,6 +47,7 @@ class Moments:
         last = self.newest
         if last is None or time_ms < last.time_ms - CLOCK_MS_MAX:
             self._moments, self._gaps, last = [], [], None
+            self._last_forgotten = None
         if last is None or time_ms > last.time_ms + GAP_MS:
             self._add_gap(Gap(index, 0 if last is None else last.time_ms, time_ms))
         if last is None or index > last.index:
@@ -58,6 +60,19 @@ class Moments:
     def between(self, index: int, last: int) -> Sequence[TimeMark]:
         """Moments of entries after `index`, up to `last`."""
         return self._moments[self._after(index) : self._after(last)]
+
+    def to_upload(self, index: int, last: int) -> list[TimeMark]:
+        """The moments for a file of the entries after `index`, up to `last`.
+
+        If entries are uploaded again, the last forgotten moment gives the state where their gap
+        ends. Without it, a restore to that time would lack all of them.
+        """
+        moments, forgotten = list(self.between(index, last)), self._last_forgotten
+        if forgotten is not None and index < forgotten.index <= last:
+            moments.insert(0, forgotten)
+        if self.newest is not None and self.newest.index == last and self.newest not in moments:
+            moments.append(self.newest)
+        return moments
 
     def first_after(self, index: int) -> TimeMark | None:
         """The oldest moment of an entry after `index`."""
@@ -74,7 +89,9 @@ class Moments:
 
         If those entries are uploaded again, the time up to `time_ms` is recorded as a gap.
         """
-        del self._moments[: self._after(index)]
+        if count := self._after(index):
+            self._last_forgotten = self._moments[count - 1]
+            del self._moments[:count]
         later = [gap for gap in self._gaps if gap.to_ms > time_ms]
         is_covered = bool(later) and later[0].from_ms == 0
         self._gaps = later if is_covered else [Gap(index, 0, time_ms), *later]

@@ -25,6 +25,17 @@ def test_moments_that_were_sent_are_forgotten_and_leave_a_gap_if_sent_again():
     assert moments.gaps(3_000, 19_000) == [Gap(16, 3_000, 16_000)]
 
 
+def test_entries_that_are_sent_again_have_a_moment_by_the_end_of_their_gap():
+    moments = Moments()
+    for second, index in enumerate([5, 6, 7, 7, 7, 7, 7, 7, 7, 8]):
+        moments.note(1000 * second, index)
+    moments.forget(7, 8000)
+    assert moments.gaps(0, 9000) == [Gap(7, 0, 8000)]
+    assert moments.to_upload(5, 8) == [TimeMark(2000, 7), TimeMark(9000, 8)]
+    assert moments.to_upload(7, 8) == [TimeMark(9000, 8)]
+    assert moments.first_after(0) == TimeMark(9000, 8)
+
+
 def test_time_before_the_first_moment_and_long_pauses_are_gaps():
     moments = Moments()
     for second, index in {100: 1, 101: 1, 105: 2, 120: 2, 121: 3}.items():
@@ -47,6 +58,8 @@ def test_moments_and_gaps_of_a_long_outage_are_bounded():
 
 def test_moments_before_a_clock_went_back_are_dropped():
     moments = Moments()
+    moments.note(899_000, 4)
+    moments.forget(4, 899_000)
     moments.note(900_000, 5)
     moments.note(100_000, 6)
-    assert moments.between(0, 99) == [TimeMark(100_000, 6)]
+    assert moments.between(0, 99) == moments.to_upload(0, 99) == [TimeMark(100_000, 6)]
