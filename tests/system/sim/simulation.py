@@ -43,6 +43,8 @@ ELECTION_TIMEOUT_US_MAX = 1_125_000
 """Nine ticks of the slowest clock."""
 GIVE_WAY_US = (GIVE_WAY_TIMEOUTS - 1) * ELECTION_TIMEOUT_US_MAX
 """How much longer than other members a leader that gave way may wait."""
+BACKLOG_ENTRIES_MAX = 50
+"""The uncommitted entries behind which a client still gets its answer in time."""
 REST_US = 500_000
 CLIENTS = 5
 FILES_EVERY = 4
@@ -166,6 +168,7 @@ class Simulation:
         if self._awaits_leader_that_gave_way():
             failures_us += GIVE_WAY_US
             self.world.run_until(self.world.now_us + GIVE_WAY_US)
+        failures_us += self._wait_for_backlog()
         self._ask_members_only()
         self.world.run_until(failures_us + PEACE_US - 1_500_000)
         self.clients.stopped = True
@@ -201,6 +204,22 @@ class Simulation:
         """It campaigns late by design (ADR 0040), even if no other member can win."""
         running = [member for member in self.members.values() if member.up]
         return self.failures.leader() is None and any(m.replica.gave_way for m in running)
+
+    def _wait_for_backlog(self) -> int:
+        """Wait while a large backlog shrinks in every second, and return how long that took.
+
+        Slow disks with one entry in flight can leave more entries than `PEACE_US` commits.
+        """
+        began_us = self.world.now_us
+        while (backlog := self._backlog()) > BACKLOG_ENTRIES_MAX:
+            self.world.run_until(self.world.now_us + 1_000_000)
+            if self._backlog() >= backlog:
+                break
+        return self.world.now_us - began_us
+
+    def _backlog(self) -> int:
+        leader = self.failures.leader()
+        return 0 if leader is None else leader.replica.log.last_index - leader.replica.log.commit
 
     def _ask_members_only(self) -> None:
         """Let clients call only the cluster's members, so that they get answers."""

@@ -21,7 +21,7 @@ from tests.system.sim.simulation import Simulation, simulate
 pytestmark = pytest.mark.ci
 
 SEEDS = int(os.environ.get("SIM_SEEDS", "500"))
-FAILED = (347, 12328103, 85895)
+FAILED = (347, 12328103, 85895, 752999)
 """Seeds that once failed. Every run has them."""
 CHUNK = 20
 IN_CI = 120
