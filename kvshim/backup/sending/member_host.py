@@ -96,8 +96,10 @@ class MemberHost:
         """
         result = await run_in_child(job, on_report)
         if isinstance(job, UploadJob) and result.find(Verified) is None:
+            backend = self._context.store.backend
             with suppress(StorageError):
-                if finding := await check_store(self._context):
+                finding = await check_store(self._context)
+                if finding and backend is self._context.store.backend:
                     self._corruption_handler.on_corrupt(CorruptStore(finding))
         return result
 

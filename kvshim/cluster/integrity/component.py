@@ -7,7 +7,7 @@ on any thread.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 
 from kvshim.base.component import first_of
 from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
@@ -35,8 +35,10 @@ class Integrity:
         self._report = report
         self.divergence = corruption_handler.divergence
 
-        def step(scrub: Scrub) -> Awaitable[list[Damage]]:
-            return reader.on_thread(scrub.step)
+        async def step(scrub: Scrub) -> list[Damage]:
+            backend = store.backend
+            damages = await reader.on_thread(scrub.step)
+            return damages if backend is store.backend else []  # a step can outlast a repair
 
         self.scrubber = Scrubber(
             store,
