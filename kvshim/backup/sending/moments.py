@@ -90,7 +90,8 @@ class Moments:
         If those entries are uploaded again, the time up to `time_ms` is recorded as a gap.
         """
         if count := self._after(index):
-            self._last_forgotten = self._moments[count - 1]
+            last = self._moments[count - 1]
+            self._last_forgotten = TimeMark(min(last.time_ms, time_ms), last.index)
             del self._moments[:count]
         later = [gap for gap in self._gaps if gap.to_ms > time_ms]
         is_covered = bool(later) and later[0].from_ms == 0

@@ -36,6 +36,14 @@ def test_entries_that_are_sent_again_have_a_moment_by_the_end_of_their_gap():
     assert moments.first_after(0) == TimeMark(9000, 8)
 
 
+def test_forgotten_moment_is_not_later_than_the_end_of_its_gap():
+    moments = Moments()
+    moments.note(30_000, 7)
+    moments.note(10_000, 7)  # the clock went back a little
+    moments.forget(7, 10_000)
+    assert moments.to_upload(5, 7) == [TimeMark(10_000, 7)]
+
+
 def test_time_before_the_first_moment_and_long_pauses_are_gaps():
     moments = Moments()
     for second, index in {100: 1, 101: 1, 105: 2, 120: 2, 121: 3}.items():
