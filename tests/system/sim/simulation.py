@@ -45,6 +45,7 @@ GIVE_WAY_US = (GIVE_WAY_TIMEOUTS - 1) * ELECTION_TIMEOUT_US_MAX
 """How much longer than other members a leader that gave way may wait."""
 BACKLOG_ENTRIES_MAX = 50
 """The uncommitted entries behind which a client still gets its answer in time."""
+BACKLOG_ENTRIES_PER_SECOND_MIN = 50
 REST_US = 500_000
 CLIENTS = 5
 FILES_EVERY = 4
@@ -160,15 +161,16 @@ class Simulation:
         self._end_failures()
         failures_us = self.world.now_us
         self.clients.pause_us = (5_000, 120_000)
+        self.world.run_until(failures_us + PEACE_US - 4_500_000)
         if self.full_stack is not None:
-            self.world.run_until(failures_us + PEACE_US - 4_500_000)
             self.full_stack.keep_leader()
+        backlog = self._backlog()
         # Elections and operations that were under way when the failures ended need some time.
         self.world.run_until(failures_us + PEACE_US - 3_500_000)
+        failures_us += self._wait_for_backlog(second_ago=backlog)
         if self._awaits_leader_that_gave_way():
             failures_us += GIVE_WAY_US
             self.world.run_until(self.world.now_us + GIVE_WAY_US)
-        failures_us += self._wait_for_backlog()
         self._ask_members_only()
         self.world.run_until(failures_us + PEACE_US - 1_500_000)
         self.clients.stopped = True
@@ -205,16 +207,15 @@ class Simulation:
         running = [member for member in self.members.values() if member.up]
         return self.failures.leader() is None and any(m.replica.gave_way for m in running)
 
-    def _wait_for_backlog(self) -> int:
-        """Wait while a large backlog shrinks in every second, and return how long that took.
+    def _wait_for_backlog(self, second_ago: int) -> int:
+        """Wait while a large backlog shrinks quickly, and return how long that took.
 
         Slow disks with one entry in flight can leave more entries than `PEACE_US` commits.
         """
-        began_us = self.world.now_us
-        while (backlog := self._backlog()) > BACKLOG_ENTRIES_MAX:
+        began_us, backlog = self.world.now_us, self._backlog()
+        while BACKLOG_ENTRIES_MAX < backlog <= second_ago - BACKLOG_ENTRIES_PER_SECOND_MIN:
             self.world.run_until(self.world.now_us + 1_000_000)
-            if self._backlog() >= backlog:
-                break
+            second_ago, backlog = backlog, self._backlog()
         return self.world.now_us - began_us
 
     def _backlog(self) -> int:
