@@ -199,7 +199,7 @@ kubernetes-types: $(SETUP) ## generate the table of Kubernetes' types from its G
 compatibility: $(SETUP) ## regenerate docs/dev/COMPATIBILITY.md
 	$(BIN)/python -m scripts.compatibility
 
-surface: $(SETUP) ## record additions to the public surface; for a new release, pass RELEASE=0.8.0
+surface: $(SETUP) ## record additions to the public surface; for a new release, pass RELEASE=0.9.0
 	$(BIN)/python -m tests.system.released.surface $(RELEASE)
 
 released-stores: $(SETUP) ## add the stores that a commit writes to the upgrade tests (needs PostgreSQL): COMMIT=HEAD

@@ -4,7 +4,7 @@ name: kvshim
 
 services:
   kvshim:
-    image: localhost/kvshim:0.8.0
+    image: localhost/kvshim:0.9.0
     build: .
     pull_policy: never
     restart: unless-stopped

@@ -2,7 +2,7 @@
 
 A comment on the line above a fence names the block, and lists the words that a story may replace:
 
-    <!-- block: kubeadm-import-image 0.8.0 -->
+    <!-- block: kubeadm-import-image 0.9.0 -->
 """
 
 import re

@@ -6,7 +6,7 @@ kvshim:
     node-2: {ansible_host: 10.0.0.2}
     node-3: {ansible_host: 10.0.0.3}
   vars:
-    kvshim_package: ../../build/release/kvshim_0.8.0_amd64.deb
+    kvshim_package: ../../build/release/kvshim_0.9.0_amd64.deb
     # For clients on other machines. Without this, only local clients are served.
     kvshim_client_url: "https://{{ ansible_host }}:2379"
 

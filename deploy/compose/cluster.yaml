@@ -3,7 +3,7 @@
 name: kvshim-cluster
 
 x-node: &node
-  image: localhost/kvshim:0.8.0
+  image: localhost/kvshim:0.9.0
   pull_policy: never
   restart: unless-stopped
   command: [--log-format=console] # replaces the image's flags; commands see only the variables

@@ -38,7 +38,7 @@ spec:
           matchLabelKeys: [pod-template-hash]
       containers:
         - name: kvshim
-          image: localhost/kvshim:0.8.0
+          image: localhost/kvshim:0.9.0
           args:
             - --datastore-endpoint-file=/etc/kvshim/database/url
             - --listen-client-urls=https://0.0.0.0:2379

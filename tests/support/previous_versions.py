@@ -39,6 +39,7 @@ RELEASES = {
     "0.5.0": "0579cf3ef59ccc9020a6eedb4c271729083fe36a",
     "0.6.0": "e26931db28b4c7fdef4d31f10e6fd8739f199148",
     "0.7.0": "6ba268da548b2fe08eafe998f0b2771f8b2444ac",
+    "0.8.0": "e69ec85869da7d8bc36061d70020e8a0fdc2e0d0",
 }
 """Each can be upgraded to every later version, a member at a time."""
 PREVIOUS_RELEASE = list(RELEASES)[-1]

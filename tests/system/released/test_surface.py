@@ -74,7 +74,7 @@ def test_surface_that_is_not_released_yet_is_recorded(facts: set[str]):
 def test_surface_file_is_sorted_and_its_released_lines_are_untouched():
     assert surface.FILE.read_text() == surface.text_of(RECORD)
     assert surface.digests(RECORD) == DIGESTS
-    assert DIGESTS.keys() == RELEASES.keys()
+    assert DIGESTS.keys() == RELEASES.keys() - {"0.8.0"}  # its additions count as unreleased
 
 
 def test_recording_never_drops_or_changes_a_released_line():

@@ -12,7 +12,7 @@ kvshim_own_settings:
   KVSHIM_BACKUP_TO: "{{ kvshim_backup_to }}"
   KVSHIM_BACKUP_KEY_FILE: "{{ kvshim_backup_key_file }}"
 
-# kvshim_0.8.0_amd64.deb is version 0.8.0.
+# kvshim_0.9.0_amd64.deb is version 0.9.0.
 kvshim_wanted: "installed {{ (kvshim_package | basename).split('_')[1] }}"
 
 kvshim_is_outdated: >-
