@@ -105,6 +105,9 @@ def _status_objection(site: Site, asked: Machine) -> str:
         is_right = not (tolerated or status["healthy"]) or Limit.ROLLBACK in model.exceeded
     else:
         error = site.write_error(asked.name, SLOW_CALL_SECONDS if can_write else CALL_SECONDS)
+        if not (can_write or error or model.must_write):  # the write may have outlasted a restart
+            status = asked.status() or status
+            said = can_write, tolerated = status["can_write"], may_fail(status)
         if can_write == bool(error):
             return f"status on {asked.name} gives can write as {can_write}: {error or 'it writes'}"
         is_right = Limit.ROLLBACK in model.exceeded or _fits_model(site, status)
