@@ -561,6 +561,7 @@ async def test_relieved_sender_forgets_its_failure_once_backup_now_is_verified(
     await async_wait_until(lambda: member.sender.failure, 30)
     member.assignment.ask = lambda *_: Assignment(may_send=False)
     await async_wait_until(lambda: not member.sender.sends, 30)
+    await member.kill()  # an upload that is under way would succeed, and end the failure
     member.place._fail_at_random = Mock()
     assert member.sender.report().error
 
