@@ -22,6 +22,7 @@ from tests.support.waiting import wait_until
 
 SECONDS_MAX = 60.0
 LOCK_SECONDS_MAX = 180.0
+_POLLED = "/readyz/linearizable_read"
 
 PEER_PORTS = (7131, 7132, 7133)
 """Members of a stored cluster find each other only at the addresses that their data names."""
@@ -124,14 +125,13 @@ class Node(Server):
 
     def ready(self) -> Self:
         """Wait until the node answers a linearizable read."""
-        check = "/readyz/linearizable_read"
-        self.wait_started(lambda: fetch(self.client_port, check)[0] == 200, every=0.1)
+        self.wait_started(lambda: fetch(self.client_port, _POLLED)[0] == 200, every=0.1)
         return self
 
     def errors(self) -> list[dict[str, Any]]:
-        """The lines of its log at the level `error`."""
+        """The lines of its log at the level `error`, except the refusals of `ready`'s polls."""
         lines = [json.loads(line) for line in self.log.read_text().splitlines() if line[:1] == "{"]
-        return [line for line in lines if line["level"] == "error"]
+        return [line for line in lines if line["level"] == "error" and line.get("path") != _POLLED]
 
     def stop(self) -> None:
         self.stop_cleanly(SECONDS_MAX)
