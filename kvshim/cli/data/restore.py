@@ -79,7 +79,7 @@ from kvshim.recovery.offline.restored_member import (
     OldCluster,
     mark_rehearsal,
 )
-from kvshim.recovery.offline.second_writer import ALLOW_RUNNING, RestoreSource
+from kvshim.recovery.offline.second_writer import ALLOW_RUNNING, RestoreSource, refuse_beside_sender
 from kvshim.store.backend.datadir import RAFT_NAME
 from raft.paths import exists, is_file
 
@@ -141,7 +141,7 @@ def _read_stdin(
 @click.option(
     ALLOW_RUNNING,
     is_flag=True,
-    help="With --replace: restore even if the node's cluster may still be running.",
+    help="Restore even if the old cluster may still be running.",
 )
 @import_data.member_option
 @choice_options
@@ -340,6 +340,8 @@ def _restore_backup(request: _Request, data_dir: Path, node: NodeFlags) -> NodeF
     node = with_backups(node, source, choice.key_file)
     with _target(request, data_dir, given, RestoreSource(source, choice.point.cluster)) as path:
         plan = run_cancellable(choice.plan(source))
+        if not (request.replaces or request.allows_running):
+            refuse_beside_sender(source, plan.family, say)
         made = make_member(plan, path, new)
         say_restored(plan, choice, made.rebuilt, replaces=path != node.config.data_dir)
         warn_if_alive(plan)

@@ -225,7 +225,7 @@ def _restore_on_bare_machine(request: GuidedRestore, node: NodeFlags, scratch: P
         destination = ask_for_new_destination(source)
     of_destination = dict(os.environ)
     is_watched_later = destination == source and not request.allows_running
-    if not is_watched_later and is_sent_to(destination, plan.target.history.cluster_id, say):
+    if not is_watched_later and is_sent_to(destination, plan.target.history, say):
         raise RecoverError(
             f"the old cluster still sends backups to {destination}, so nothing was changed"
         ).with_advice("stop all its members, or choose another destination")

@@ -7,6 +7,7 @@ caller has the directory locked.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
@@ -19,7 +20,7 @@ from kvshim.advice.machine import Machine
 from kvshim.advice.node_setup import NodeSetup
 from kvshim.backup.destination.destinations import redacted_url
 from kvshim.backup.destination.opening import open_to_read
-from kvshim.backup.layout.histories import read_histories
+from kvshim.backup.layout.histories import History, read_histories
 from kvshim.backup.layout.markers import Mark
 from kvshim.backup.restore.candidates import OwnHistory, related_to
 from kvshim.backup.restore.restore_selection import named
@@ -40,6 +41,9 @@ from kvshim.store.backend.member_file import read_member
 ALLOW_RUNNING: Final = "--allow-running"
 WATCH_SECONDS: Final = 7.0
 """This exceeds the default of --backup-send-interval, at which even an idle cluster sends."""
+
+STOPPED_SECONDS: Final = 600.0
+"""Older backups are not worth that wait: clocks seldom differ by more."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,9 +109,41 @@ def signs_of_life(
     return [f"cluster {cluster:x} is sending backups" for cluster in senders]
 
 
-def is_sent_to(url: str, cluster_id: int, on_step: Callable[[str], None]) -> bool:
-    """Does that cluster, or one that is related to it, still send backups there?"""
-    return bool(run_survey(_senders([url], OwnHistory(cluster_id), None, on_step)))
+def is_sent_to(url: str, history: History, on_step: Callable[[str], None]) -> bool:
+    """Does that history's cluster, or one that is related to it, still send backups there?"""
+    own = OwnHistory(history.cluster_id, history.id.founding if history.id else 0)
+    return bool(run_survey(_senders([url], own, None, on_step)))
+
+
+def refuse_beside_sender(
+    url: str, family: Sequence[History], on_step: Callable[[str], None]
+) -> None:
+    """Raise `RecoverError` for a restore into an empty directory, which knows no members to ask.
+
+    `family` is the history to restore, and then its relatives.
+    """
+    silent_seconds = time.time() - max(each.newest.time_ms for each in family) / 1000
+    if silent_seconds < STOPPED_SECONDS and is_sent_to(url, family[0], on_step):
+        finding = (
+            f"this cluster still sends backups to {redacted_url(url)}, so nothing was restored"
+        )
+        raise RecoverError(finding).with_advice(
+            [
+                Step("repeat this command with --rehearse", condition="if this is a restore drill"),
+                Step(
+                    "add this machine to that cluster instead, since each restore makes a new one",
+                    condition="if you have already restored on another machine",
+                ),
+                Step(
+                    "stop all its members, and repeat this command",
+                    condition="if you want to replace that cluster",
+                ),
+                Step(
+                    f"repeat this command with {ALLOW_RUNNING}",
+                    condition="if you want a second cluster",
+                ),
+            ]
+        )
 
 
 def running_members(data_dir: Path, peers: Sequence[Peer]) -> list[MemberAnswer]:
