@@ -90,14 +90,16 @@ class Backups:
 
             host = MemberHost(context, peers, corruption_handler, storage, self._assignment)
             self.sender = host.make_sender(context.config.backup, contents)
-            self._warning = host.warning
+            self._warning, self._last_run = host.warning, host.last_run
         peers.calls.answer(BACKUP_ASSIGNMENT, self._handle_assignment)
         peers.calls.answer(BACKUP_HASH, contents.handle)
 
     async def before_serving(self) -> None:
         """Look for a rollback, of which only its backups can tell a sole voter."""
-        if self.sender is not None and self._context.registry.is_sole_voter:
-            await self.sender.look_for_rollback()
+        if self.sender is None or not self._context.registry.is_sole_voter:
+            return
+        if proof := await self.sender.look_for_rollback(self._last_run):
+            self._context.outdated.set(proof)
 
     async def run(self) -> None:
         """Send until cancelled."""

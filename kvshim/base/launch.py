@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import re
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +26,7 @@ POD_ORDINAL: Final = r"[0-9]{1,9}"
 POD_ADDRESS: Final = re.compile(rf"({_LABEL})/({_LABEL}-({POD_ORDINAL}))")
 """NAMESPACE/NAME. The groups are the namespace, the name and the ordinal."""
 
+_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 _CGROUP: Final = Path("/proc/self/cgroup")
 _FIRST_PROCESS: Final = Path("/proc/1/comm")
 
@@ -41,6 +43,12 @@ def in_service() -> bool:
     """
     groups = _read(_CGROUP)
     return f"/{UNIT}\n".encode() in groups and b"/user.slice/" not in groups
+
+
+@cache
+def boot_id() -> str:
+    """An id that is equal for all processes and containers on one machine, until it reboots."""
+    return _read(_BOOT_ID).decode().strip() or os.uname().nodename
 
 
 def _read(path: Path) -> bytes:

@@ -268,6 +268,8 @@ def install(
     except BaseException:  # a signal
         before.restore(data_dir)
         raise
+    if (note := read_member(data_dir)) and note.wait.kind:
+        _raise_wait(data_dir)
     has_data = outcome is _Start.READY or _belongs_to_cluster(data_dir)
     # From now on an empty directory means that its disk is not mounted.
     if has_data and (file := texts.get("config-file")):
@@ -295,6 +297,15 @@ def install(
         say(f"Warning: {failure}; correct that, then run kvshim install-service", file=sys.stderr)
     if _lacks_backups(flags, data_dir):
         say(BACKUP_ADVICE)
+
+
+def _raise_wait(data_dir: Path) -> None:
+    """A node whose data is outdated tells systemd that it is ready, and refuses every call."""
+    try:
+        node_at(data_dir).call(STATUS, StatusRequest(reuses_check=True))
+    except AdminError as refusal:
+        error = ServiceError(f"the service is installed, but {refusal.finding}")
+        raise error.with_advice(refusal.steps) from None
 
 
 def _make_local_backup_folder(backup_to: str, user: str) -> None:

@@ -95,6 +95,7 @@ def build(settings: Settings, notices: list[SettingWarning]) -> Config:
         initial_cluster=_initial_cluster(settings, name, advertised_to_peers),
         initial_cluster_given=bool(settings.texts.get("initial-cluster")),
         initial_cluster_state=ClusterState(settings.text("initial-cluster-state")),
+        initial_cluster_state_given=settings.given("initial-cluster-state"),
         initial_cluster_token=settings.text("initial-cluster-token"),
         heartbeat_ms=settings.number("heartbeat-interval"),
         election_ms=settings.number("election-timeout"),

@@ -273,6 +273,7 @@ class Config:
     initial_cluster_given: bool
     """Without it, the node forms a single-member cluster with a random id."""
     initial_cluster_state: ClusterState
+    initial_cluster_state_given: bool
     initial_cluster_token: str
     heartbeat_ms: int
     election_ms: int

@@ -191,6 +191,7 @@ class LogEvent(StrEnum):
     CHANGES_UNREADABLE = "cannot read back the changes in the backups"
     BACKUP_FAILED = "cannot send backups"
     ROLLED_BACK = "the backups show that this node was rolled back; raised the revision"
+    WAIT_ENDED = "no longer waiting because of outdated data"
     ROLLBACK_UNCHECKED = "starting without comparing the data with the backups"
     BACKUPS_LEFT_BEHIND = "found backups with data that this cluster lacks"
     BACKUP_WELL = "backups are sent again"

@@ -76,6 +76,7 @@ from kvshim.node.delivery import OutcomeDispatcher
 from kvshim.node.found_damage import FoundDamage
 from kvshim.node.front_ends.log_move import LogMove
 from kvshim.node.notify import is_service
+from kvshim.node.outdated.recovered_peer import RecoveredPeers
 from kvshim.node.postponed_install import PostponedInstall
 from kvshim.node.quorum_advice import QuorumAdvice
 from kvshim.node.reports import Reports
@@ -151,6 +152,7 @@ class Components:
     upkeep: Upkeep
     backups: Backups
     second_cluster: SecondCluster
+    recovered_peers: RecoveredPeers
     move: LogMove
     operator: Operator
     client_expiry: ClientExpiry
@@ -583,6 +585,7 @@ def _assemble(core: _Core, handler: _Later[CorruptionHandler]) -> Components:
         upkeep=upkeep,
         backups=backups,
         second_cluster=second_cluster,
+        recovered_peers=RecoveredPeers(context, peers),
         move=move,
         operator=operator,
         client_expiry=client_expiry,

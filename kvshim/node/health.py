@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from kvshim.base.errors import ClusterHasNoLeader, CorruptCluster
+from kvshim.advice.detection import is_kubeadm_pod
+from kvshim.base.errors import ClusterHasNoLeader, CorruptCluster, MemberWithdrawn
 from kvshim.node.components import Components
 from kvshim.pb.etcd import rpc_pb2
 
@@ -25,6 +26,9 @@ class NodeHealth:
         """
         if self._parts.integrity.corruption_handler.is_rebuilding():
             raise CorruptCluster
+        # kubeadm's startup probe would end a long check of the store, at every start.
+        if self._parts.integrity.corruption_handler.is_withdrawn and not is_kubeadm_pod():
+            raise MemberWithdrawn
         self._parts.context.write_gate.check()
         dataless = self._parts.membership.dataless
         if dataless.forwards:

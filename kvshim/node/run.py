@@ -53,14 +53,17 @@ from kvshim.node.memory import release_unused_memory, tune_memory
 from kvshim.node.metering import wire_metrics
 from kvshim.node.notify import STOPPING, is_awaited, notify
 from kvshim.node.open_files import LoopFailures, raise_limit
+from kvshim.node.outdated.waiting import record_wait, wait_until_accepted
 from kvshim.node.shutdown import Shutdown, unexpected_stop
 from kvshim.node.start_progress import StartProgress
 from kvshim.node.startup.own_log import Bootstrapped
 from kvshim.node.startup.raft_log import found_or_join, open_or_repair
 from kvshim.notifications.unclean_starts import counted_run
 from kvshim.recovery.directory.file_access import access_advice
+from kvshim.recovery.directory.start_check import DataDirContents
 from kvshim.recovery.repairs.file_repair import repair_files
 from kvshim.store.backend.datadir import DataDir
+from kvshim.store.backend.member_file import MemberNote, Outdated, WaitNote, read_member
 from kvshim.store.backend.own_files import KEPT_ETCD_PREFIX, has_etcd_folder
 from raft.aio.loop import new_event_loop
 from raft.aio.scheduler import CALLBACK_FAILED
@@ -87,7 +90,8 @@ SWITCH_SECONDS = 0.0005
 def run_node(config: Config, log: NodeLog, on_ready: Callable[[], None]) -> int:
     """Run a node until it is told to stop, or was removed from its cluster; returns the exit code.
 
-    Blocks the calling thread. When its log moves to PostgreSQL, the node continues as a front end.
+    Blocks the calling thread. The node starts again inside this call when its log has moved to
+    PostgreSQL, and when it finds its data outdated.
 
     Raises `KvshimError` with a message for the operator when it cannot start or continue.
     """
@@ -127,10 +131,12 @@ async def _stages(config: Config, data_dir: DataDir, logger: Logger, run: _Run) 
     if current.datastore_endpoint:
         opened = await run.unless_stopped(_bootstrap_front_end(current, data_dir, logger))
     else:
-        storage = await run.unless_stopped(open_or_repair(current, data_dir, logger))
-        opened = await run.unless_stopped(found_or_join(storage, current, logger))
+        opened = await _open_member(current, data_dir, logger, run)
     parts = build(current, opened, logger, run.fail)
-    async with run.closing(parts) as edge:
+    if proof := parts.context.outdated.proof:
+        await _only_vote(parts, proof, run)
+        return
+    async with run.closing(parts, edge := Listeners(parts)):
         edge.bind()
         parts.peers.bind()
         await _start_log(parts)
@@ -139,13 +145,49 @@ async def _stages(config: Config, data_dir: DataDir, logger: Logger, run: _Run) 
         await run.work([_caught_up(parts), *repairs])
         if run.must_stop:
             return
+        parts.integrity.first_check.begin()
         await _publish_first(parts)
         if parts.removal.learned:
             await parts.removal.run()
         elif not parts.move.has_moved:
-            await run.work([parts.backups.before_serving()])
-            if not run.must_stop:
+            await run.work([_before_serving(parts)])
+            if not run.must_stop and not parts.context.outdated.proof:
                 await run.serve(parts, edge)
+        if proof := parts.context.outdated.proof:
+            record_wait(data_dir.path, proof)
+
+
+async def _open_member(
+    config: Config, data_dir: DataDir, logger: Logger, run: _Run
+) -> Bootstrapped:
+    """A node that nobody needs for a quorum waits here, if its data is outdated."""
+    proof = (read_member(data_dir.path) or MemberNote()).wait
+    if proof.kind is Outdated.BEHIND_BACKUPS:
+        await run.unless_stopped(wait_until_accepted(proof, config, run.log, run.progress))
+    storage = await run.unless_stopped(open_or_repair(config, data_dir, logger))
+    is_unasked = storage.found is DataDirContents.NOTHING and not config.initial_cluster_state_given
+    if is_unasked and config.backup is not None:
+        from kvshim.node.outdated.empty_start import wait_beside_backups
+
+        await run.unless_stopped(
+            wait_beside_backups(config, config.backup.url, run.log, run.progress)
+        )
+    return await run.unless_stopped(found_or_join(storage, config, logger))
+
+
+async def _only_vote(parts: Components, proof: WaitNote, run: _Run) -> None:
+    """Wait as a member. No component runs, so no lease expires, and nothing is sent or deleted."""
+    async with run.closing(parts, None):
+        parts.peers.bind()
+        await _start_log(parts)
+        refuted = parts.recovered_peers.until_refuted(proof)
+        waiting = wait_until_accepted(proof, run.config, run.log, run.progress, refuted)
+        await run.work([waiting, parts.peers.run()])
+
+
+async def _before_serving(parts: Components) -> None:
+    handler = parts.integrity.corruption_handler
+    await asyncio.gather(parts.backups.before_serving(), handler.before_serving())
 
 
 def _warn_of_unused_files(data_dir: DataDir, logger: Logger) -> None:
@@ -229,32 +271,30 @@ class _Run:
     ) -> None:
         self.config = config
         self._data_dir = data_dir
-        self._log = log
+        self.log = log
         self._logger = log.logger
         self._on_ready = on_ready
         self._stop = asyncio.Event()
         self._shutdown = shutdown
         self._data_dir_watch = DataDirWatch(data_dir, log.logger, shutdown)
-        self._progress = StartProgress()
+        self.progress = StartProgress()
         self._failure: BaseException | None = None
-        self._has_moved = False
+        self._starts_again = False
 
     async def supervise(self, stages: Callable[[_Run], Awaitable[None]]) -> bool:
-        """Run the stages under the watchdogs; returns whether the node continues as a front end."""
+        """Run the stages under the watchdogs; returns whether the node starts again."""
         self._loop = asyncio.get_running_loop()
         self._log_loop_failure = LoopFailures(self._logger)
         self._loop.set_exception_handler(self._loop_failed_while_starting)
         threading.excepthook = self._thread_failed
         self._shutdown.start(self._request_stop)
-        progress = asyncio.create_task(self._progress.run())
+        progress = asyncio.create_task(self.progress.run())
         watching = asyncio.create_task(self._data_dir_watch.run())
-        probe_warning = asyncio.create_task(self._progress.warn_of_probe(self._logger))
-        self._long_start = asyncio.create_task(
-            self._progress.report_problems(self.config, self._logger)
-        )
+        probe_warning = asyncio.create_task(self.progress.warn_of_probe(self._logger))
+        self.progress.begin_reports(self.config, self._logger)
         try:
             self._loop.set_default_executor(start_pool(WORKER_THREADS, "worker"))
-            await _wait_for_any(self._progress.crashes_reported(), self._stopped())
+            await _wait_for_any(self.progress.crashes_reported(), self._stopped())
             await stages(self)
         except _Stopped:
             self._logger.info(LogEvent.STOPPED)
@@ -266,11 +306,11 @@ class _Run:
             progress.cancel()
             watching.cancel()
             probe_warning.cancel()
-            self._long_start.cancel()
+            self.progress.end_reports()
             self._data_dir_watch.close()
         if self._failure is not None:
             raise _as_operator_error(self._failure)
-        return self._has_moved and not self._stop.is_set()
+        return self._starts_again and not self._stop.is_set()
 
     @property
     def must_stop(self) -> bool:
@@ -287,8 +327,8 @@ class _Run:
                     raise  # waiting would hold up the boot, and our unit does not restart on this
                 from kvshim.recovery.repairs.lone_store import wait_for_operator
 
-                self._long_start.cancel()
-                await wait_for_operator(refusal, self.config, self._log)
+                self.progress.end_reports()
+                await wait_for_operator(refusal, self.config, self.log)
                 raise _Stopped from None
 
         running = asyncio.create_task(attempt())
@@ -301,14 +341,13 @@ class _Run:
         raise _Stopped
 
     @asynccontextmanager
-    async def closing(self, parts: Components) -> AsyncIterator[Listeners]:
+    async def closing(self, parts: Components, edge: Listeners | None) -> AsyncIterator[None]:
         """Watch the components during the block, and stop them at its end."""
-        edge = Listeners(parts)
         self._data_dir_watch.follow(parts.context)
-        self._progress.watch(parts.context.log.status, parts.machine.applied_index)
-        self._progress.expect_catch_up(lambda: parts.context.leadership.has_leader)
+        self.progress.watch(parts.context.log.status, parts.machine.applied_index)
+        self.progress.expect_catch_up(lambda: parts.context.leadership.has_leader)
         try:
-            yield edge
+            yield
         finally:
             await self._close(parts, edge)
 
@@ -319,8 +358,8 @@ class _Run:
         """Open the client ports, and run all components until the node must stop."""
         parts.end_resumed_watches_if_repaired()
         await edge.start()
-        self._long_start.cancel()  # from here on, notifications follow the status
-        wire_metrics(parts, self._log)
+        self.progress.end_reports()  # from here on, notifications follow the status
+        wire_metrics(parts, self.log)
         sampler = Sampler(parts.metrics.runtime, self._loop)
         sampler.start()
         sys.setswitchinterval(SWITCH_SECONDS)
@@ -328,8 +367,9 @@ class _Run:
         try:
             jobs = [component.run() for component in parts.registry.workers]
             jobs.append(release_unused_memory([parts.delivery.hub, parts.context.store]))
-            jobs.append(_confirm_permissions(parts, self._progress))
+            jobs.append(_confirm_permissions(parts, self.progress))
             jobs.append(self._data_dir_watch.answer_in_copy(edge.reopen_admin_socket))
+            jobs.append(parts.context.outdated.wait())
             await self.work([*jobs, edge.run(), self._become_ready(parts)])
         finally:
             sampler.stop()
@@ -350,20 +390,21 @@ class _Run:
         await parts.membership.publish_attributes()
         self._loop.set_exception_handler(self._log_loop_failure)
         self._logger.info(LogEvent.READY, revision=parts.context.store.revision)
-        self._progress.ready()
+        self.progress.ready()
         self._on_ready()
         await parts.membership.keep_published()
 
-    async def _close(self, parts: Components, edge: Listeners) -> None:
+    async def _close(self, parts: Components, edge: Listeners | None) -> None:
         """Run all shutdown steps, even if one fails."""
         self._data_dir_watch.check()
-        self._has_moved = parts.move.has_moved
-        if not self._has_moved:  # after STOPPING=1 systemd waits for the process to end
+        is_outdated = parts.context.outdated.proof is not None
+        self._starts_again = parts.move.has_moved or is_outdated
+        if not self._starts_again:  # after STOPPING=1 systemd waits for the process to end
             self._shutdown.begin()
             notify(STOPPING)
         self._logger.info(LogEvent.STOPPING)
-        grace_seconds = 0.0 if self._failure is not None else DRAIN_SECONDS
-        for stop in parts.stops(partial(edge.stop, grace_seconds)):
+        grace_seconds = 0.0 if self._failure is not None or is_outdated else DRAIN_SECONDS
+        for stop in parts.stops(lambda: edge.stop(grace_seconds) if edge else None):
             try:
                 if (stopping := stop()) is not None:
                     await stopping

@@ -86,8 +86,15 @@ class StartProgress:
             ask_for_time(self._phase())
             self._notified = True
 
-    async def report_problems(self, config: Config, logger: Logger) -> None:
+    def begin_reports(self, config: Config, logger: Logger) -> None:
         """Tell a person of repeated crashes, and of a start that outlasts --notify-delay."""
+        self._reports = asyncio.create_task(self._report_problems(config, logger))
+
+    def end_reports(self) -> None:
+        """From now on, something else notifies."""
+        self._reports.cancel()
+
+    async def _report_problems(self, config: Config, logger: Logger) -> None:
         if config.notify is None:
             self._crashes_reported.set()
             return
@@ -106,6 +113,12 @@ class StartProgress:
 
     def _current_phase(self) -> str:
         return self._phase()
+
+    def waits(self, reason: str) -> None:
+        """Notify that the start is over, so that a wait for the operator holds up no boot."""
+        self.end_reports()
+        self._is_ready = self._notified = True
+        notify(f"{READY}\nSTATUS={reason}")
 
     def ready(self) -> None:
         """Notify that the node serves."""

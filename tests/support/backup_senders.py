@@ -213,6 +213,12 @@ class Member:
     async def ask_leader(self, request: AssignmentRequest) -> Assignment:
         return self.assignment.ask(request)
 
+    def left_histories(self):
+        return ()
+
+    async def compared(self, left):
+        pass
+
     async def rolled_back(self, lost_revision: int) -> None:
         pass
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Protocol
 
@@ -83,6 +83,14 @@ class BackupHost(Protocol):
 
     async def ask_leader(self, request: AssignmentRequest) -> Assignment:
         """`SenderAssignment.ask` on the leader. Raises the errors of the call."""
+        ...
+
+    def left_histories(self) -> Collection[str]:
+        """The labels of histories that this member must not continue, whatever its log holds."""
+        ...
+
+    async def compared(self, left: Sequence[str]) -> None:
+        """Record that the log was compared with the backups, and does not continue those `left`."""
         ...
 
     async def rolled_back(self, lost_revision: int) -> None:

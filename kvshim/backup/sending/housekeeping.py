@@ -21,7 +21,7 @@ from kvshim.backup.sending.progress import (
     NextTimeline,
     SenderState,
 )
-from kvshim.backup.sending.resuming import Resumed, resume
+from kvshim.backup.sending.resuming import Resumed, label_of, resume
 from kvshim.backup.work.job_reports import (
     Failed,
     FoundHistory,
@@ -104,17 +104,26 @@ class Housekeeping:
     def survey_soon(self) -> None:
         self._surveyed_at = _NEVER
 
-    async def locate(self, *, at_once: bool = False) -> None:
-        """Find the position, or prepare a new timeline. Raises `KvshimError`."""
+    async def look(self, log_end: int | None = None) -> Surveyed:
+        """What the destination holds. Changes nothing. Raises `KvshimError`."""
+        await self.probe()
+        return await self._read(log_end)
+
+    async def locate(self, surveyed: Surveyed | None = None, *, at_once: bool = False) -> None:
+        """Find the position, or prepare a new timeline. Raises `KvshimError`.
+
+        `surveyed` is the result of a recent `look`.
+        """
         progress = self._progress
         async with self._locating:
             if progress.position or progress.next_timeline:
                 return
             if not at_once and self._backoff.pause_left(progress.clock.now()):
                 return
-            await self.probe()
+            if surveyed is None:
+                await self.probe()
             try:
-                surveyed = (await self._run(SurveyJob(progress.job()))).require(Surveyed)
+                surveyed = surveyed or await self._read(None)
                 resumed = await self._resume(surveyed)
             except KvshimError:
                 self._backoff.fail(self._progress.clock.now())
@@ -224,7 +233,7 @@ class Housekeeping:
         async with self._pruning:
             await self.probe()
             if progress.history is None:
-                await self._resume((await self._run(SurveyJob(progress.job()))).require(Surveyed))
+                await self._resume(await self._read(None))
             await self._host.caught_up()  # the retention may have been raised
             retention, before = self._host.retention(), progress.position
             job = SurveyJob(progress.job(), dry_run=dry_run, refreshes=refreshes)
@@ -241,6 +250,10 @@ class Housekeeping:
                 raise KvshimError(result.error)
             return result
 
+    async def _read(self, log_end: int | None) -> Surveyed:
+        job = SurveyJob(self._progress.job(), log_end=log_end)
+        return (await self._run(job)).require(Surveyed)
+
     async def _run(self, job: SurveyJob) -> JobResult:
         job = replace(job, all_clusters=self._reads_all_clusters)
         return await self._progress.run_job(job, lambda _: None)
@@ -255,6 +268,7 @@ class Housekeeping:
         """Update the state from a survey's report. Raises `KvshimError`."""
         progress, histories = self._progress, surveyed.histories
         resumed = await resume(self._host, histories, progress.history)
+        await self._host.compared([label_of(self._host, stored) for stored in resumed.left])
         if resumed.lost_revision is not None:  # before any backup of the new history
             await self._host.rolled_back(resumed.lost_revision)
         own = resumed.found

@@ -75,6 +75,11 @@ def left_behind(
             yield LeftBehind(head, relation, begun_ms)
 
 
+def is_related(other: Restorable, host: BackupHost) -> bool:
+    """Is it a history of this cluster, or of one that was restored or recovered from it?"""
+    return _is_fork(other, host) or _includes(other.predecessors, host.cluster_id, host.founding())
+
+
 def _is_fork(other: Restorable, host: BackupHost) -> bool:
     if other.history is None or not other.history.founding:
         return False

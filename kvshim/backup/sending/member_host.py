@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Protocol
 
@@ -17,13 +18,14 @@ from kvshim.backup.layout.names import REHEARSAL
 from kvshim.backup.layout.predecessors import predecessors_of, restored_from
 from kvshim.backup.sending.host import NotCaughtUp, SystemClock
 from kvshim.backup.sending.left_behind import LeftBehind, warning
+from kvshim.backup.sending.newer_backups import LastRun
 from kvshim.backup.sending.resuming import LEADER_SECONDS_MAX
 from kvshim.backup.sending.sender import BackupSender
 from kvshim.backup.sending.sender_assignment import Assignment, AssignmentRequest, SenderAssignment
 from kvshim.backup.work.copier import Copier, HashSource
 from kvshim.backup.work.job_reports import JobResult, OnReport, Verified
 from kvshim.backup.work.jobs import AnyJob, UploadJob, run_in_child
-from kvshim.base.errors import CorruptStore, RequestError, StorageError
+from kvshim.base.errors import CorruptStore, KvshimError, RequestError, StorageError
 from kvshim.base.json_values import from_json
 from kvshim.cluster.integrity.content_hash import ContentHash
 from kvshim.cluster.integrity.corruption_handler import CorruptionHandler
@@ -43,6 +45,7 @@ from kvshim.store.apply.commands import Command
 from kvshim.store.apply.members import founding_of
 from kvshim.store.backend.datadir import DataDir
 from kvshim.store.backend.last_backup import BackupRecord, record_backup
+from kvshim.store.backend.member_file import MemberNote, accept_newer, change_member, read_member
 from kvshim.store.mvcc.revision_jump import first_revision
 from raft.interface import Index, LogStatus, ProposalDropped
 
@@ -76,6 +79,11 @@ class MemberHost:
         self.member_id: int = context.registry.own_id
         self.log_path = storage.data_dir.raft_path
         self.logger = context.logger
+        note = read_member(context.data_dir) or MemberNote()
+        self._left = set(note.accepted)
+        self.last_run = LastRun(
+            context.log.status().last_index, note.had_power_cut, may_be_live_copy=note.is_unchecked
+        )
 
     def make_sender(self, config: BackupConfig, contents: ContentHash) -> BackupSender:
         """This member's sender. `contents` hashes its store."""
@@ -161,7 +169,7 @@ class MemberHost:
         store = self._corruption_handler
         in_doubt = store.is_replacing or store.is_withdrawn or context.alarms.own_corrupt
         has_data = holds and context.store.applied_index != 0
-        if not has_data or in_doubt or self.log_status().refusal:
+        if not has_data or in_doubt or context.outdated.proof or self.log_status().refusal:
             return False
         with context.store.read_meta() as view:
             return not view.meta(REHEARSAL)
@@ -171,6 +179,20 @@ class MemberHost:
             return self._assignment.ask(request)
         answer = await self._peers.calls.ask_leader(BACKUP_ASSIGNMENT, request.to_json())
         return from_json(Assignment, answer)
+
+    def left_histories(self) -> Collection[str]:
+        return self._left
+
+    async def compared(self, left: Sequence[str]) -> None:
+        """Without the record, a restart before the first backup of a new history would wait."""
+        data_dir = self._context.data_dir
+        with suppress(KvshimError):  # a full disk is reported elsewhere
+            if left and self._context.registry.is_sole_voter:
+                await asyncio.to_thread(accept_newer, data_dir, left)
+            if self.last_run.had_power_cut:
+                await asyncio.to_thread(
+                    change_member, data_dir, lambda note: replace(note, had_power_cut=False)
+                )
 
     async def rolled_back(self, lost_revision: int) -> None:
         context = self._context

@@ -6,10 +6,11 @@ import asyncio
 import secrets
 import zlib
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
 
+from kvshim.backup.layout.histories import tag_of
 from kvshim.backup.layout.markers import HistoryId
 from kvshim.backup.layout.names import EntryName
 from kvshim.backup.layout.position import Position
@@ -36,6 +37,10 @@ class Resumed:
     """None if the log does not continue it."""
     lost_revision: int | None = None
     """After a rollback: an upper bound on the revisions in the backups."""
+    left: Sequence[FoundHistory] = ()
+    """After a rollback: this cluster's other histories."""
+    may_hold_one: bool = False
+    """The log fits one of those as far as can be seen, so the rollback is not proved."""
 
 
 class _Log(Enum):
@@ -71,7 +76,9 @@ async def resume(
     old = [stored for stored in newest_first if stored.history is None]
     verdicts = []
     for stored in (*own, *old):
-        verdicts.append(verdict := await _compare(host, stored.position))
+        is_left = label_of(host, stored) in host.left_histories()
+        verdict = _Log.DIFFERS if is_left else await _compare(host, stored.position)
+        verdicts.append(verdict)
         has_forked = _Log.DIFFERS in verdicts[: len(own)]
         if verdict is _Log.MAY_HOLD and await _has_last_command(host, stored):
             verdict = _Log.HOLDS
@@ -85,7 +92,9 @@ async def resume(
     newest = own[0]
     log_differs = verdicts[0] is _Log.DIFFERS
     if log_differs and founding:
-        return await _after_rollback(host, own, histories)
+        resumed = await _after_rollback(host, own, histories)
+        left = [stored for stored in own if stored.history != resumed.history]
+        return replace(resumed, left=left, may_hold_one=_Log.MAY_HOLD in verdicts)
     # All clusters created by 0.1.0 have founding id 0, so only the log can identify them.
     is_identified = founding != 0 or known is not None
     may_hold_others_data = not is_identified and newest.position is not None
@@ -93,6 +102,11 @@ async def resume(
         return Resumed(_fork(founding), found=None, position=None)
     assert newest.history is not None
     return Resumed(newest.history, found=newest, position=None)
+
+
+def label_of(host: BackupHost, stored: FoundHistory) -> str:
+    """Unlike its `label`, this one does not change when a second history appears."""
+    return f"{host.cluster_id:x}-{tag_of(stored.history)}" if stored.history else stored.label
 
 
 async def _after_rollback(

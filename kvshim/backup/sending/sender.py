@@ -24,9 +24,11 @@ from kvshim.backup.sending.full_backups import FullBackups, UploadResult
 from kvshim.backup.sending.host import BackupHost, Clock, NotCaughtUp
 from kvshim.backup.sending.housekeeping import Housekeeping
 from kvshim.backup.sending.moments import CLOCK_MS_MAX, GAP_MS
+from kvshim.backup.sending.newer_backups import LastRun, proof_of_newer_data
 from kvshim.backup.sending.progress import SenderState
 from kvshim.backup.sending.sender_assignment import AssignmentRequest
 from kvshim.backup.work.copier import Copier
+from kvshim.backup.work.job_reports import Surveyed
 from kvshim.backup.work.jobs import JobRunner
 from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
@@ -34,6 +36,7 @@ from kvshim.base.periodic import run_periodically
 from kvshim.base.shortage import outlast_shortage
 from kvshim.config import BackupConfig
 from kvshim.logs import LogEvent
+from kvshim.store.backend.member_file import WaitNote
 
 TICK_SECONDS: Final = 1.0
 
@@ -136,19 +139,32 @@ class BackupSender:
 
     # -- running
 
-    async def look_for_rollback(self) -> None:
-        """Compare the log with the backups, before `run`, which retries and reports a failure."""
-        if not self._host.can_send():
-            return
-        try:
+    async def look_for_rollback(self, last_run: LastRun) -> WaitNote | None:
+        """Compare the log with the backups, before `run`, which retries and reports a failure.
+
+        Returns the proof if the node must not serve; it has then changed nothing.
+        """
+
+        async def look() -> Surveyed:
             async with asyncio.timeout(START_SECONDS_MAX):
-                await self.housekeeping.locate()
+                return await self.housekeeping.look(
+                    last_run.log_end if last_run.had_power_cut else None
+                )
+
+        if not self._host.can_send():
+            return None
+        try:
+            surveyed = await look()
+            if proof := await proof_of_newer_data(self.progress, surveyed, last_run, look):
+                return proof
+            await self.housekeeping.locate(surveyed)
         except Exception as error:  # a backup failure must not affect the node
             self._was_late = isinstance(error, TimeoutError)
             reason = "no answer in time" if self._was_late else self.progress.reason_for(error)
             self._host.logger.warn(
                 LogEvent.ROLLBACK_UNCHECKED, place=self._destination.shown, reason=reason
             )
+        return None
 
     async def run(self) -> None:
         """Send until cancelled."""

@@ -67,6 +67,8 @@ class FoundHistory:
     """The marker that would dismiss it; empty without a `position`."""
     newest: Mark | None = None
     """Its latest recorded activity. The child process of an earlier release omits it."""
+    ahead_ms: int | None = None
+    """For how long it has run since its first entry after `SurveyJob.log_end`, if it has one."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -126,6 +126,8 @@ class SurveyJob:
     """Also read the backups of other cluster ids."""
     refreshes: bool = False
     """Keep the files that the cluster needs at any age from jobs that delete old files."""
+    log_end: int | None = None
+    """The member's last entry, if it asks for `FoundHistory.ahead_ms`."""
 
 
 @dataclass(frozen=True, slots=True)

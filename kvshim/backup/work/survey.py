@@ -62,6 +62,8 @@ async def survey(
             with suppress(DestinationError, KeyFileError):  # then nothing is proved
                 preceding = await _back_to_command(destination, timeline, found.position.at, keys)
                 found = replace(found, preceding=preceding)
+        if job.log_end is not None and history.newest.index > job.log_end:
+            found = replace(found, ahead_ms=await _ahead_ms(destination, history, job.log_end + 1))
         described.append(found)
     report(Surveyed(next_number, described, await _heads(job, destination, histories)))
     if job.refreshes:
@@ -76,6 +78,16 @@ async def survey(
     if job.scratch and not job.dry_run:
         report(OpensOldTimelines())
         await _mark_old_timelines(destination, own, Keyring(job.job.secrets), Path(job.scratch))
+
+
+async def _ahead_ms(destination: Destination, history: History, index: int) -> int:
+    """The time from the first file with entry `index` or a later one to the history's end."""
+    times_ms = [backup.name.time_ms for _, backup in history.full_backups if backup.index >= index]
+    for timeline in history.timelines:
+        if timeline.first_index < index <= timeline.newest.index:
+            listed = await catalog.with_changes(destination, timeline, index, index)
+            times_ms += (file.time_ms for file in listed.changes)
+    return history.newest.time_ms - min([history.newest.time_ms, *times_ms])
 
 
 def _lasting_files(job: SurveyJob, own: History | None) -> Iterator[str]:

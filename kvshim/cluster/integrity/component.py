@@ -34,6 +34,7 @@ class Integrity:
         self._context = context
         self._report = report
         self.divergence = corruption_handler.divergence
+        self.first_check = corruption_handler.survey.first_check
 
         async def step(scrub: Scrub) -> list[Damage]:
             backend = store.backend
@@ -59,6 +60,7 @@ class Integrity:
 
     async def stop(self) -> None:
         """Cancel a replacement in progress; the store is then either the old one or the new one."""
+        self.first_check.cancel()
         await self.corruption_handler.stop()
 
     async def _on_damage(self, damages: list[Damage]) -> None:

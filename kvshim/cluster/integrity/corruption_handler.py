@@ -35,7 +35,7 @@ class CorruptionHandler(CorruptMembers, Protocol):
 
     @property
     def is_withdrawn(self) -> bool:
-        """True while a member with unrepaired damage leaves its work to the other voters."""
+        """True while a member turns clients away because of damage in its store."""
         return False
 
     def causes(self) -> Iterable[Cause]:
@@ -69,6 +69,10 @@ class CorruptionHandler(CorruptMembers, Protocol):
     def starting_jobs(self) -> Sequence[Job]:
         """The background work before that, while the log is replayed."""
         ...
+
+    async def before_serving(self) -> None:
+        """Keep clients waiting while the first check of a doubted store is quick."""
+        await self.survey.first_check.briefly()
 
     async def on_scrub_damage(self, reason: str, /) -> None:
         """Called when the scrubber finds damage; returns when it may continue."""

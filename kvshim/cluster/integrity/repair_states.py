@@ -6,9 +6,9 @@
     any but INTACT     an attempt fails while the node serves      NO_COPY, BLOCKED or SHARED
     any                the store is replaced, or passes a check    INTACT
 
-A restart forgets the state, but not the repair's record (`backend.repairs`). That begins before the
-store is replaced, and ends in INTACT, after the leader has compared the stores. A store that is
-only outvoted gets a record too, and stays INTACT throughout.
+A restart forgets the state, so it checks the store again (`first_check`). The repair's record
+(`backend.repairs`) begins before the store is replaced, and ends in INTACT, after the leader has
+compared the stores. A store that is only outvoted gets a record too, and stays INTACT throughout.
 
 Any thread may find damage, and read the state; the event loop makes all other transitions.
 """

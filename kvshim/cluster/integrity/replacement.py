@@ -86,8 +86,17 @@ class StoreReplacement(CorruptionHandler):
             context.leadership,
             calls=peers.calls,
         )
-        others = OtherVoters(context, peers.calls, self.survey)
-        self._self_repair = SelfRepair(context, self._resync, self._repair, self.divergence, others)
+        self._others = OtherVoters(context, peers.calls, self.survey)
+        self._self_repair = SelfRepair(
+            context,
+            self._resync,
+            self._repair,
+            self.divergence,
+            self._others,
+            first_check=self.survey.first_check,
+        )
+        self._holds_clients = False
+        """Clients are turned away since the start. Once that ends, only a withdrawal does so."""
         peers.calls.answer(REPAIR, self._repair.handle)
 
     @property
@@ -100,7 +109,7 @@ class StoreReplacement(CorruptionHandler):
 
     @property
     def is_withdrawn(self) -> bool:
-        return self._self_repair.is_withdrawn
+        return self._holds_clients or self._self_repair.is_withdrawn
 
     @property
     def is_replacing(self) -> bool:
@@ -150,11 +159,29 @@ class StoreReplacement(CorruptionHandler):
         while self.is_damaged and not self._is_unrepaired:  # noqa: ASYNC110 - it is rare
             await asyncio.sleep(IDLE_POLL_SECONDS)
 
+    async def before_serving(self) -> None:
+        await self.survey.first_check.briefly()
+        self._holds_clients = await self._must_hold_clients()
+
+    async def _must_hold_clients(self) -> bool:
+        """Is the first repair of this run under way, or the check of recorded damage?"""
+        needs_check = self.survey.first_check.has_unchecked_damage
+        can_wait = needs_check and not self.is_damaged and await self._others.suffice()
+        return not self.has_failed if self.is_damaged else can_wait
+
+    async def _release_clients(self) -> None:
+        while self._holds_clients:
+            await asyncio.sleep(IDLE_POLL_SECONDS)
+            self._holds_clients = await self._must_hold_clients()
+        await asyncio.Event().wait()
+
     def causes(self) -> Iterable[Cause]:
         finding, problem = self._self_repair.finding, self._self_repair.problem
-        if not finding:
-            return ()
         registry, name = self._context.registry, own_name(self._context)
+        if not finding:
+            text = f"{name} serves no clients until it has checked its store, which was damaged"
+            checking = StatusCode.REPAIRING.cause(text, "wait for that check", registry.own_id)
+            return (checking,) if self._holds_clients else ()
         text = f"the store of {name} is damaged ({self._key_to_give_up() or finding})"
         advice = [Step("wait while kvshim replaces it")]
         if self._is_unrepaired:
@@ -243,7 +270,7 @@ class StoreReplacement(CorruptionHandler):
         return ""
 
     def jobs(self) -> Sequence[Job]:
-        return self._self_repair.run(), clear_removed_alarms(self._context)
+        return self._self_repair.run(), self._release_clients(), clear_removed_alarms(self._context)
 
     def starting_jobs(self) -> Sequence[Job]:
         return (self._self_repair.run_while_starting(),)

@@ -21,6 +21,7 @@ from kvshim.base.errors import DataLost, KvshimError, RequestError
 from kvshim.base.periodic import run_periodically
 from kvshim.cluster.integrity.copy_sources import begin_replacing
 from kvshim.cluster.integrity.divergence import Divergence
+from kvshim.cluster.integrity.first_check import FirstCheck
 from kvshim.cluster.integrity.majority import OUTVOTED, Outvote
 from kvshim.cluster.integrity.other_voters import OtherVoters
 from kvshim.cluster.integrity.repair import Repair
@@ -74,8 +75,12 @@ class SelfRepair:
         repair: Repair,
         divergence: Divergence,
         others: OtherVoters,
+        *,
+        first_check: FirstCheck,
     ) -> None:
-        self._context, self._others = context, others
+        self._context, self._others, self._first_check = context, others, first_check
+        self._is_recorded = False
+        """This run has recorded a finding for the next one."""
         self._resync, self._repair, self._divergence = resync, repair, divergence
         self._loop = asyncio.get_running_loop()
         self._found = asyncio.Event()
@@ -184,6 +189,9 @@ class SelfRepair:
 
     async def step(self) -> None:
         """Take the next step, if one is due."""
+        if self._is_recorded != bool(self.finding):
+            self._is_recorded = bool(self.finding)
+            await self._first_check.record(is_damaged=self._is_recorded)
         is_needed = self.finding or self._is_unfinished or self._context.alarms.own_corrupt
         if self._found.is_set() or not is_needed:
             self._found.clear()
@@ -223,6 +231,8 @@ class SelfRepair:
         self._resync.resume()
 
     async def _attempt(self) -> None:
+        if not self._is_checked and not self.finding:
+            self._is_checked = await self._first_check.has_passed()
         if self._needs_check():
             backend, began = self._context.store.backend, self._loop.time()
             if not (finding := await check_store(self._context)):

@@ -17,6 +17,7 @@ from typing import Final, TypeVar
 
 from kvshim.admin.calls import Empty
 from kvshim.cluster.integrity.content_hash import ContentHash
+from kvshim.cluster.integrity.first_check import FirstCheck
 from kvshim.cluster.integrity.polled_job import POLL_SECONDS
 from kvshim.cluster.integrity.small_tables import small_tables_at
 from kvshim.cluster.integrity.store_check import OwnStore, StoreCheck, why_unfit
@@ -70,6 +71,7 @@ class StoreSurvey:
         self._context, self._peers, self._rolling, self._store = context, peers, rolling, store
         self._contents = ContentHash(context.store, context.reader.on_thread, self.is_unfit)
         self.own_check = StoreCheck(context, store)
+        self.first_check = FirstCheck(context, self.own_check)
         peers.calls.answer(HASHES, self._own_hashes)
         peers.calls.answer(CONTENT_HASH, self._contents.handle)
         peers.calls.answer(TABLES_HASH, self._own_tables)
@@ -160,7 +162,7 @@ class StoreSurvey:
         return await self._peers.calls.ask(member, call, request)
 
     async def _own_hashes(self, _request: Empty) -> StoreHashes | None:
-        if self.is_unfit():
+        if self.is_unfit() or self.first_check.has_unchecked_damage:
             return None
         segments, store = list(self._rolling.segments().items()), self._context.store
         return StoreHashes(segments, store.compaction_hashes(), store.revision, store.applied_index)

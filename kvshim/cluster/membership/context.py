@@ -22,7 +22,23 @@ from kvshim.limits import LimitHits
 from kvshim.logs import Logger
 from kvshim.pki.served import ServedCertificates
 from kvshim.store.backend.disk_reserve import DiskUsage
+from kvshim.store.backend.member_file import WaitNote
 from kvshim.store.mvcc.store import Store
+
+
+@dataclass(slots=True)
+class OutdatedData:
+    """Set once, when a member learns that its data is outdated. It then stops serving."""
+
+    proof: WaitNote | None = None
+    _found: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def set(self, proof: WaitNote) -> None:
+        self.proof = self.proof or proof
+        self._found.set()
+
+    async def wait(self) -> None:
+        await self._found.wait()
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +70,7 @@ class MemberContext:
     """Set when the member withdraws because of its damaged store; `node.withdrawal` clears it."""
     damaged_key: DamagedKey = field(default_factory=DamagedKey)
     write_gate: WriteGate = field(default_factory=WriteGate)
+    outdated: OutdatedData = field(default_factory=OutdatedData)
 
 
 def own_name(context: MemberContext) -> str:

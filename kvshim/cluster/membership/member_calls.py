@@ -259,6 +259,9 @@ OTHER_RUN: Final = MemberCall(
 )
 """The caller may not use its identity (docs/adr/0056). Unknown to 0.5.0."""
 
+ACCEPTS_NEWER: Final = MemberCall("accepts-newer", TEXT, NUMBER)
+"""1 if the called member serves beside this recovered cluster, otherwise 0. Unknown to 0.8.0."""
+
 STATUS: Final = MemberCall("status", TEXT, _report(PeerReport))
 """What `kvshim status` shows, as the called member sees it."""
 

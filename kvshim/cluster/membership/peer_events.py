@@ -5,6 +5,7 @@ Event loop.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from kvshim.cluster.membership.duplicate_member import DuplicateMember
@@ -40,6 +41,10 @@ class PeerEvents(TransportHooks):
         self._addresses = addresses
         self._twice = twice
         self._times = times
+        self.met: set[MemberId] = set()
+        """The members to which this run has been connected."""
+        self.on_unreachable: list[Callable[[MemberId], None]] = []
+        """Called when a member is unreachable for a new reason."""
 
     def runs_twice(self, member: MemberId, first: str, second: str) -> None:
         self._twice.seen(member, first, second)
@@ -58,6 +63,7 @@ class PeerEvents(TransportHooks):
 
     def connected(self, member: MemberId, purpose: Purpose, address: str) -> None:
         if purpose is Purpose.URGENT:
+            self.met.add(member)
             self._logger.info(
                 LogEvent.PEER_CONNECTED,
                 etcd=CONNECTED_IN_ETCD,
@@ -80,6 +86,8 @@ class PeerEvents(TransportHooks):
             **({"error": OTHER_CLUSTER_IN_ETCD} if OTHER_CLUSTER.match(reason) else {}),
         )
         self._addresses.check()
+        for listener in self.on_unreachable:
+            listener(member)
 
     def refused(self, address: str, reason: str) -> None:
         self._logger.warn(

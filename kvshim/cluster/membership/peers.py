@@ -80,6 +80,7 @@ class Peers:
         self.duplicates = DuplicateMember(
             context.data_dir, registry, self._notify_of_copy, context.logger
         )
+        self.events = PeerEvents(context.logger, removal, self._addresses, self.duplicates, times)
         self.transport = PeerTransport(
             Identity(context.cluster_id, registry.own_id),
             link,
@@ -89,7 +90,7 @@ class Peers:
                 announce=own_address.announcement,
                 founding=Founding(founding, self._on_split_brain),
             ),
-            hooks=PeerEvents(context.logger, removal, self._addresses, self.duplicates, times),
+            hooks=self.events,
         )
         self.listener = PeerListener(context, self.transport, own_address, listen_urls)
         self._hosts = PeerHosts(

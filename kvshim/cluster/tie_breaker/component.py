@@ -6,12 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import cache
-from pathlib import Path
-from socket import gethostname
 from typing import Final
 
 from kvshim.base.component import first_of
+from kvshim.base.launch import boot_id
 from kvshim.base.text import name_or_id
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import PARTNER_STOPS, VOTER_REPORT
@@ -109,7 +107,7 @@ class TieBreaker:
         return VoterReport(
             member_id=registry.own_id,
             name=name_or_id(registry.own.name if registry.own else "", registry.own_id),
-            machine=_machine(),
+            machine=boot_id(),
             check=check,
             obstacle=self.obstacle() if rival is None else rival.value,
             is_alone=self.is_alone,
@@ -152,12 +150,3 @@ class TieBreaker:
     def obstacle(self) -> str:
         """Why this member could not serve alone; empty if it could."""
         return self._not_running or self._damage()
-
-
-@cache
-def _machine() -> str:
-    """An id that is equal for all processes and containers on one machine."""
-    try:
-        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    except OSError:
-        return gethostname()

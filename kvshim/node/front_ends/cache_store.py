@@ -29,6 +29,7 @@ from kvshim.store.apply.members import store_cluster, store_members
 from kvshim.store.backend.backend import Backend, BackendOptions
 from kvshim.store.backend.datadir import FIRST_GENERATION, DataDir, remove_other_generations
 from kvshim.store.backend.files import remove_database
+from kvshim.store.backend.last_run import with_this_run
 from kvshim.store.backend.member_file import (
     Began,
     MemberNote,
@@ -90,6 +91,7 @@ class Cache:
             (path / _DOUBTFUL).unlink(missing_ok=True)
         had_cache = note.cluster_id != 0  # a move leaves a note, but no cache
         lost = note.front_end.lost_revision if note.cluster_id == cluster_id else 0
+        note = with_this_run(note, path)
         note = replace(note, cluster_id=cluster_id, began=Began.CACHE, running=False)
         note = replace(note, front_end=replace(note.front_end, lost_revision=lost))
         write_member(path, note)

@@ -39,7 +39,8 @@ from kvshim.store.apply.versions import TIE_BREAKER_VERSION
 from kvshim.store.backend.backend import Backend, BackendOptions
 from kvshim.store.backend.datadir import DataDir, remove_other_generations
 from kvshim.store.backend.files import wal_of
-from kvshim.store.backend.member_file import Began, MemberNote, change_member
+from kvshim.store.backend.last_run import with_this_run
+from kvshim.store.backend.member_file import Began, MemberNote, WaitNote, change_member
 from kvshim.store.backend.own_files import PKI, REBUILD_DRAFT, remove_own
 from kvshim.store.backend.repairs import Part, recorded_repairs
 from kvshim.store.mvcc.store import Store
@@ -148,8 +149,10 @@ class Storage:
         _sync_names(self.data_dir)
 
         def change(note: MemberNote) -> MemberNote:
+            if not note.member_id:  # it may have waited beside its own cluster's backups
+                note = replace(note, wait=WaitNote(), accepted=())
             return replace(
-                note,
+                with_this_run(note, self.data_dir.path),
                 cluster_id=log.cluster_id,
                 member_id=log.member_id,
                 generation=log.generation,

@@ -77,11 +77,13 @@ def _source(lost: LostStore) -> SalvageSource:
     )
 
 
-async def wait_for_operator(refusal: KvshimError, config: Config, log: NodeLog) -> None:
+async def wait_for_operator(
+    refusal: KvshimError, config: Config, log: NodeLog, reason: str = WAITING
+) -> None:
     """Tell the operator, and answer probes and `kvshim status`, until cancelled."""
     directory, logger = config.data_dir.absolute(), log.logger
     async with (
-        health_pages(config, directory, logger, WAITING),
+        health_pages(config, directory, logger, reason),
         refusing_socket(directory, lambda: refusal, logger),
     ):
         logger.error(LogEvent.START_FAILED, error=str(refusal))

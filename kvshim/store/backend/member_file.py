@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import Field, dataclass, field, fields, is_dataclass, replace
 from enum import StrEnum
@@ -27,6 +27,9 @@ from raft.paths import exists
 MEMBER_NAME: Final = "member.json"
 KEEP_NAME: Final = "member.keep"
 """This empty file exists while the note has facts without which a start would be unsafe."""
+
+SERVE_NAME: Final = "serve-anyway"
+"""This empty file ends a wait. `kvshim serve-anyway` creates it, which needs no lock."""
 
 _lock = threading.Lock()
 
@@ -85,6 +88,29 @@ class FrontEndNote:
     """The highest revision of a cache that the log in PostgreSQL has lost."""
 
 
+class Outdated(StrEnum):
+    """Why a node waits for the operator."""
+
+    NO = ""
+    EMPTY = "empty"
+    BEHIND_BACKUPS = "behind-backups"
+    RECOVERED = "recovered"
+
+
+@dataclass(frozen=True, slots=True)
+class WaitNote:
+    """The proof that a node's data is outdated (docs/adr/0077)."""
+
+    kind: Outdated = field(default=Outdated.NO, metadata={"key": "outdated"})
+    finding: str = field(default="", metadata={"key": "outdated_finding"})
+    newer: tuple[str, ...] = field(default=(), metadata={"key": "outdated_by"})
+    """The labels of the histories, or the id of the cluster, that have newer data."""
+    backup_to: str = field(default="", metadata={"key": "outdated_at"})
+    restorable: Mapping[str, str] = field(default_factory=dict)
+    """By its label, the time up to which each history in `backup_to` can be restored."""
+    recovered_member: _Id = 0
+
+
 _IF_SET: Final = {"if_set": True}
 
 
@@ -114,6 +140,18 @@ class MemberNote:
     """Set while both WAL files exist, cleared by a clean stop."""
     unclean_starts: int = field(default=0, metadata=_IF_SET)
     """How many starts in a row have found `running` set."""
+    boot_id: str = field(default="", metadata=_IF_SET)
+    inode: int = field(default=0, metadata=_IF_SET)
+    """The boot of the machine and the data directory, at the last start. See `last_run`."""
+    is_unchecked: bool = field(default=False, metadata=_IF_SET)
+    """The files may have lost writes, and the store has not passed a check since."""
+    is_damaged: bool = field(default=False, metadata=_IF_SET)
+    """Damage was found in the store, which has not passed a check or been replaced since."""
+    had_power_cut: bool = field(default=False, metadata=_IF_SET)
+    """The log has not been compared with the backups since the last one."""
+    wait: WaitNote = field(default_factory=WaitNote, metadata={"if": lambda note: note.wait.kind})
+    accepted: tuple[str, ...] = field(default=(), metadata=_IF_SET)
+    """Names as in `WaitNote.newer`, beside which this member has served, or may."""
     lost_wal: str = ""
     """The name of a WAL that `kvshim recover` found missing, until the loss is accepted."""
     removed: bool = False
@@ -263,6 +301,13 @@ def change_member(data_dir: Path, change: Callable[[MemberNote], MemberNote]) ->
         if changed != present:
             _write(data_dir, changed)
         return changed
+
+
+def accept_newer(data_dir: Path, names: Iterable[str]) -> None:
+    """Add to `MemberNote.accepted`. Raises as `change_member` does."""
+    change_member(
+        data_dir, lambda note: replace(note, accepted=(*sorted({*note.accepted, *names}),))
+    )
 
 
 def change_front_end(data_dir: Path, change: Callable[[FrontEndNote], FrontEndNote]) -> None:

@@ -42,7 +42,7 @@ MOVE_COPY: Final = re.compile(rf"kv-move\.tmp{_SQLITE}")
 BACKUP_COPY: Final = re.compile(rf"backup-copy\.(old\.)?tmp(\.packed|{_SQLITE})")
 NOTE: Final = re.compile(
     r"(member|joined|recover|repairs|last-backup|backup-folder|admin)\.json(\.tmp)?"
-    r"|member\.keep(\.tmp)?"
+    r"|member\.keep(\.tmp)?|serve-anyway"
 )
 PKI: Final = re.compile("pki")
 NEW_PKI: Final = re.compile(r"pki\.new")

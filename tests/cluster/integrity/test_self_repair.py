@@ -52,6 +52,7 @@ class Node:
             Mock(compare=self.compare),
             Mock(outvoted_at=self.outvoted_at),
             Mock(suffice=self.others_suffice),
+            first_check=AsyncMock(has_passed=AsyncMock(return_value=False)),
         )
 
     def new_store(self, _reason: str, **_options: bool) -> None:

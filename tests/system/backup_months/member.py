@@ -186,6 +186,12 @@ class Member(MemberHost):
         await self.read_index()
         return self.cluster.leader.assignment.ask(request)
 
+    def left_histories(self):
+        return ()
+
+    async def compared(self, left):
+        pass
+
     async def rolled_back(self, lost_revision):
         pass
 

@@ -381,9 +381,10 @@ def client(target: str) -> Iterator[EtcdClient]:
         etcd.close()
 
 
-def put(target: str, key: bytes = b"key", value: bytes = b"value") -> None:
+def put(target: str, key: bytes = b"key", value: bytes = b"value") -> int:
+    """Returns the revision."""
     with client(target) as etcd:
-        etcd.put(key, value)
+        return etcd.put(key, value).header.revision
 
 
 def put_when_serving(node: Launcher, key: bytes = b"key", seconds: float = 40.0) -> None:

@@ -165,6 +165,7 @@ GRANTS_NOTHING: dict[MemberCall[Any, Any], str] = {
     calls.LOG_END: _REPORT,
     calls.OTHER_RUN: _REPORT,
     calls.STATUS: _REPORT,
+    calls.ACCEPTS_NEWER: _REPORT,
     calls.DISK_TIMES: _REPORT,
     calls.LINK_FAULTS: _REPORT,
     calls.CLOCK: _REPORT,

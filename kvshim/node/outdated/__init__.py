@@ -1,0 +1,1 @@
+"""A node whose data is provably outdated waits for the operator (ADR 0077). Event loop."""
