@@ -25,6 +25,7 @@ from kvshim.cli import systemd
 from kvshim.cli.admin_options import node_at
 from kvshim.cli.commands import Syntax
 from kvshim.cli.output import say
+from kvshim.cli.service_protections import refuse_new_drops
 from kvshim.cli.service_urls import share_url_files, unusable_url_files
 from kvshim.cli.status_text import BACKUP_ADVICE
 from kvshim.cli.systemd import ServiceError, quoted
@@ -102,9 +103,10 @@ def run(arguments: Sequence[str]) -> int:
     if failures := unusable_url_files(parse_arguments(arguments).settings.texts):
         raise ServiceError("; ".join(failures))
     has_file = parse_arguments(flags).settings.given("config-file")
+    allowed = refuse_new_drops([*arguments, *flags] if has_file else flags)
     if not service_settings.holds_data(data_dir) and not has_file and "name" not in loaded.given:
         flags.append(f"--name={platform.node() or loaded.config.name}")
-    install(flags, data_dir)
+    install(flags, data_dir, allowed)
     warn_of_failing_backups(flags)
     return 0
 

@@ -37,12 +37,18 @@ _REPLACE_FLAGS = Step(
 )
 _WHY_IGNORED = {
     "ETCD_VERSION": "the version cannot be set, so this is ignored",
-    # Not an error: Bitnami's scripts read it, and leave it set for the server.
     "ETCD_ROOT_PASSWORD": "kvshim sets no password from it: unless a startup script does, run"
     " `etcdctl user add root` and `etcdctl auth enable`",
 }
 
 CONFIG_FILE_VARIABLE = "ETCD_CONFIG_FILE"
+UNENCRYPTED_VARIABLE = "KVSHIM_BACKUP_UNENCRYPTED"
+"""Allows a new bucket without a key. It has no flag, with which 0.8.0 would not start."""
+
+
+def own_variables(environ: Mapping[str, str]) -> dict[str, str]:
+    """Those that may be meant for a node, whether or not it knows them."""
+    return {name: text for name, text in environ.items() if name.startswith(_PREFIXES)}
 
 
 def given_variables(environ: Mapping[str, str]) -> list[str]:
@@ -57,9 +63,7 @@ def given_variables(environ: Mapping[str, str]) -> list[str]:
 def apply_environment(settings: Settings, environ: Mapping[str, str]) -> list[SettingWarning]:
     """Set flags that the command line lacks. Raises ConfigError for a conflict or a bad value."""
     notices: list[SettingWarning] = []
-    for variable in sorted(environ):
-        if not variable.startswith(_PREFIXES):
-            continue
+    for variable in sorted(own_variables(environ)):
         flag, text = _BY_VARIABLE.get(variable), environ[variable]
         if variable in _SPECIAL or flag is None:
             if not _is_expected(variable, environ):
@@ -95,7 +99,7 @@ def as_flags(argv: Sequence[str], environ: Mapping[str, str]) -> list[str]:
 
 def _is_expected(variable: str, environ: Mapping[str, str]) -> bool:
     """Is it no flag's variable on purpose? Kubernetes sets some for a Service named etcd-…."""
-    if variable == "ETCD_UNSUPPORTED_ARCH":
+    if variable in ("ETCD_UNSUPPORTED_ARCH", UNENCRYPTED_VARIABLE):
         return True
     if variable == POD_VARIABLE or re.fullmatch(rf"{STOP_PREFIX}\d+", variable):
         return POD_ADDRESS.fullmatch(environ.get(POD_VARIABLE, "")) is not None

@@ -7,7 +7,7 @@ whether the data directory is empty.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.build import build
@@ -15,10 +15,16 @@ from kvshim.config.checks import check
 from kvshim.config.config_file import load_config_file
 from kvshim.config.data_dir import unused_data_notices
 from kvshim.config.dispositions import resolve_flags
-from kvshim.config.environment import CONFIG_FILE_VARIABLE, apply_environment, given_variables
+from kvshim.config.environment import (
+    CONFIG_FILE_VARIABLE,
+    apply_environment,
+    given_variables,
+    own_variables,
+)
 from kvshim.config.flag import SIZES
 from kvshim.config.model import Config
 from kvshim.config.normalize import expand_path, normalize_names, normalize_variable
+from kvshim.config.protections import dropped_protections
 from kvshim.config.settings import NoticeKind, Settings, SettingWarning
 from kvshim.config.values import parse_size
 
@@ -56,12 +62,16 @@ def load(argv: Sequence[str], environ: Mapping[str, str], *, joins: bool = False
         return HelpWanted()
     if parsed.settings.flag("version"):
         return VersionWanted()
-    settings, notices = _read_sources(parsed.settings, normalize_names(environ))
+    environ = normalize_names(environ)
+    named = own_variables(environ) | {f"--{n}": text for n, text in parsed.settings.texts.items()}
+    settings, notices = _read_sources(parsed.settings, environ)
+    named |= {each.name: "set" for each in notices if each.kind is NoticeKind.UNRECOGNIZED_KEY}
     notices += _value_notices(settings)
     notices += resolve_flags(settings)
     config = build(settings, notices)
     notices += check(config, settings, joins=joins)
     notices += unused_data_notices(settings, config.data_dir)
+    config = replace(config, dropped_protections=(*dropped_protections(config, settings, named),))
     return LoadedConfig(config, tuple(notices), settings.for_log())
 
 

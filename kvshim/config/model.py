@@ -338,6 +338,8 @@ class Config:
     log: LogConfig
     feature_gates: frozenset[str]
     """The feature gates of etcd that are on."""
+    dropped_protections: tuple[str, ...] = ()
+    """See `kvshim.config.protections`."""
 
     @property
     def peers_by_flags(self) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -80,9 +80,10 @@ def saved_settings() -> dict[str, str]:
     return settings_in(with_service_settings([]))
 
 
-def config_of(flags: Sequence[str]) -> Config:
+def config_of(flags: Sequence[str], variables: Mapping[str, str] | None = None) -> Config:
     """Raises `KvshimError` if a node that has data could not start with these flags."""
-    loaded = load(*with_url_as_variable(flags), joins=True)
+    flags, url = with_url_as_variable(flags)
+    loaded = load(flags, {**(variables or {}), **url}, joins=True)
     if not isinstance(loaded, LoadedConfig):
         raise UsageError("pass --help or --version alone")
     return loaded.config

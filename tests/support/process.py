@@ -16,6 +16,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from kvshim.config.environment import UNENCRYPTED_VARIABLE
 from kvshim.config.flag_tables import BY_NAME, env_name
 from tests.support.logs import log_tail, require_no_traceback
 from tests.support.waiting import Errors, wait_until
@@ -25,7 +26,7 @@ START_SECONDS_MAX = 60.0
 
 STOP_SECONDS_MAX = 15.0
 
-_SETTINGS = frozenset(env_name(flag) for flag in BY_NAME.values())
+_SETTINGS = frozenset(env_name(flag) for flag in BY_NAME.values()) | {UNENCRYPTED_VARIABLE}
 
 
 class ServerError(Exception):

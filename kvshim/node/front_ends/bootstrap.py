@@ -28,6 +28,7 @@ from kvshim.node.front_ends.postgres_log import FrontEndNode
 from kvshim.node.front_ends.timelines import load_timelines, save_timelines
 from kvshim.node.startup.own_log import Bootstrapped
 from kvshim.node.startup.storage import READER_THREADS
+from kvshim.node.startup.unprotected import refuse_unprotected
 from kvshim.serving.transport.listeners import check_free
 from kvshim.serving.transport.tls.clients import resolve_client_tls
 from kvshim.store.backend.backend import BackendOptions
@@ -69,6 +70,7 @@ async def bootstrap_front_end(config: Config, data_dir: DataDir, logger: Logger)
         check_cache(data_dir, options, database.log_id, begun=database.begun, must_exist=must_exist)
         if database.log_id:
             break
+        refuse_unprotected(config)
         _check_listeners(config, data_dir, logger)
         await database.create(TRY_SECONDS)
     cluster_id = ClusterID(database.log_id)

@@ -31,6 +31,7 @@ from kvshim.node.startup.initial_members import (
 )
 from kvshim.node.startup.restored_peers import apply_peer_flags
 from kvshim.node.startup.storage import Storage
+from kvshim.node.startup.unprotected import refuse_unprotected
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, Member
 from kvshim.pki.files import Pki
 from kvshim.recovery.comparison.cluster_info import NoMemberAnswered, ask_cluster, wait_for_cluster
@@ -175,6 +176,7 @@ def _require_certificate(config: Config) -> None:
 async def _found(storage: Storage, config: Config, directory: Path, logger: Logger) -> Formation:
     """Bootstrap a new cluster with all members that the flags list."""
     _require_certificate(config)
+    refuse_unprotected(config)
     return await _begin(storage, config, directory, logger)
 
 
@@ -184,6 +186,7 @@ async def _join_or_found(
     async with auto_start(config, directory, logger) as start:
         outcome = await start.join_or_found()
     if not isinstance(outcome, Admitted):
+        refuse_unprotected(config)
         return _bootstrap(storage, initial_members(config), outcome, directory)
     storage.begin_joining(outcome.cluster_id, outcome.member_id)
     return Formation(MemberId(outcome.member_id), ClusterID(outcome.cluster_id), outcome.members)

@@ -29,6 +29,7 @@ from kvshim.cli.cluster.setup.credentials import BucketCredentials
 from kvshim.cli.cluster.setup.plan import SetupPlan, read_text
 from kvshim.cli.destination_questions import ask, ask_for_destination, say_failure
 from kvshim.cli.output import say
+from kvshim.cli.service_protections import refuse_new_drops
 from kvshim.cli.service_urls import unusable_url_files
 from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.operator.admin_socket import AdminError
@@ -160,6 +161,14 @@ class Choices:
         if not self.dry_run:
             _show_key(key)
         plan.add_keys(f"{key}\n")
+
+    def refuse_dropped_protections(self) -> None:
+        """A key that is given is not in its managed file yet. Raises `KvshimError`."""
+        flags, key = self.plan.flags, self.given.get(KEY_FLAG)
+        if key:
+            flags.append(f"--{KEY_FLAG}={key}")
+        is_allowed = self.no_encryption or key == ""
+        self.plan.variables = refuse_new_drops(flags, allows_unencrypted=is_allowed)
 
     def choose_recipients(self) -> None:
         """Plan where notifications and heartbeats go. Raises `KvshimError`."""

@@ -164,6 +164,7 @@ def _setup(
         if url and host.begins_cluster and (move or host.is_switched_to_import):
             _refuse_other_backups(url, host)
         choices.choose_key()
+        choices.refuse_dropped_protections()
         choices.choose_recipients()
         ordering.count_change(plan, given.keys() & RETENTION_FLAGS)
     if host.begins_cluster:

@@ -42,6 +42,8 @@ class SetupPlan:
     """Only those that change. They hold secrets."""
     credentials: dict[str, str] = field(default_factory=dict)
     """The object store's variables, if they change."""
+    variables: dict[str, str] = field(default_factory=dict)
+    """Others that have no flag. They matter only at a start."""
     new_folder: Path | None = None
     """A backup folder to create, or to give to the service's user."""
     fetched_version: SettingsVersion | None = None
@@ -156,7 +158,7 @@ class SetupPlan:
         if self.new_folder:
             service_user.make_folder(self.new_folder, uid)  # or the first backup names the cure
         if needs_start:
-            service.install(self.flags, config.data_dir, self.credentials)
+            service.install(self.flags, config.data_dir, self.credentials | self.variables)
         if self.fetched_version is not None and self.fetched_version != SettingsVersion.read():
             _write_secret(VERSION_FILE, self.fetched_version.text)
             _give_to_service(VERSION_FILE)
