@@ -38,24 +38,24 @@ _BITNAMIS_SCRIPTS: Final = "ETCD_DAEMON_USER"
 def dropped_protections(
     config: Config, settings: Settings, named: Mapping[str, str]
 ) -> Iterator[str]:
-    """`named` has all that the operator has written: flags, variables and keys, with their values."""
+    """`named` has the values of all flags, variables and keys, also of those that are ignored."""
     given = {name for name, text in named.items() if normalize_variable(text).lower() not in _OFF}
     for name in sorted(given):
         if (flag := _meant(name)) in _PROTECTING and not settings.given(flag):
             yield (
-                f"{name} is ignored, so the node would run without {flag}: correct its name, or with"
-                " --config-file, set it in that file"
+                f"{name} is ignored, so the node would run without {flag}: correct its name, or"
+                " with --config-file, set it in that file"
             )
     if "ETCD_ROOT_PASSWORD" in given and _BITNAMIS_SCRIPTS not in named:
         yield (
-            "ETCD_ROOT_PASSWORD sets no password, so clients would need no login: unset it, and once"
-            " the node runs, use `etcdctl user add root` and `etcdctl auth enable`"
+            "ETCD_ROOT_PASSWORD sets no password, so clients would need no login: unset it, and"
+            " once the node runs, use `etcdctl user add root` and `etcdctl auth enable`"
         )
     yield from _plain_ports(config)
     if has_unencrypted_bucket(config) and UNENCRYPTED_VARIABLE not in given:
         yield (
-            "backups would send every Secret to the bucket unencrypted: pass --backup-key-file with a"
-            f" key from age-keygen, or set {UNENCRYPTED_VARIABLE}=true"
+            "backups would send every Secret to the bucket unencrypted: pass --backup-key-file"
+            f" with a key from age-keygen, or set {UNENCRYPTED_VARIABLE}=true"
         )
 
 

@@ -146,7 +146,7 @@ def test_clients_wait_five_seconds_for_a_long_check_which_a_restart_repeats(form
     end_check(member)
     first_read(member, KEY)
     note = read_member(member.data_dir)
-    assert not (note.is_unchecked or note.is_damaged)
+    assert (note.is_unchecked, note.is_damaged) == (False, False)
 
 
 def wait_held(member):
