@@ -141,10 +141,6 @@ GROUPS: Final = {
             "kvshim restore --from /mnt/nas/kvshim --at '10m ago' --dry-run",
             "kvshim restore --from /mnt/nas/kvshim --data-dir trial --rehearse --start",
         )),
-        CliCommand("serve-anyway", "data.serve_anyway",
-                   "End the wait of a node whose data is outdated", (
-            "kvshim serve-anyway",
-        )),
         CliCommand("migrate", "data.migrate", "Plan or check a move from K3s, k0s or MicroK8s", (
             "kvshim migrate plan",
             "kvshim migrate check",
@@ -226,6 +222,10 @@ GROUPS: Final = {
                    "Rebuild after a lost quorum or a damaged store", (
             "kvshim recover --data-dir /var/lib/kvshim",
             "kvshim recover --data-dir /var/lib/kvshim --from-this-node",
+        )),
+        CliCommand("serve-anyway", "data.serve_anyway",
+                   "End the wait of a node whose data is outdated", (
+            "kvshim serve-anyway",
         )),
     ),
     "Other": (

@@ -48,7 +48,7 @@ _STYLES: Final = {
 
 _SHARED_LINES: Final = {
     INSPECT: "See what is big or changed",
-    "Repair": "Rebuild a corrupt store; recover from a lost quorum",
+    "Repair": "Corrupt store; lost quorum; outdated data",
     "Other": "Bug report; etcd for tests; completion",
 }
 """On a short terminal, the commands of these groups share a line, except for `undo`."""

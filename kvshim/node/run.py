@@ -63,7 +63,7 @@ from kvshim.recovery.directory.file_access import access_advice
 from kvshim.recovery.directory.start_check import DataDirContents
 from kvshim.recovery.repairs.file_repair import repair_files
 from kvshim.store.backend.datadir import DataDir
-from kvshim.store.backend.member_file import MemberNote, Outdated, WaitNote, read_member
+from kvshim.store.backend.member_file import MemberNote, WaitNote, WaitReason, read_member
 from kvshim.store.backend.own_files import KEPT_ETCD_PREFIX, has_etcd_folder
 from raft.aio.loop import new_event_loop
 from raft.aio.scheduler import CALLBACK_FAILED
@@ -162,7 +162,7 @@ async def _open_member(
 ) -> Bootstrapped:
     """A node that nobody needs for a quorum waits here, if its data is outdated."""
     proof = (read_member(data_dir.path) or MemberNote()).wait
-    if proof.kind is Outdated.BEHIND_BACKUPS:
+    if proof.kind is WaitReason.BEHIND_BACKUPS:
         await run.unless_stopped(wait_until_accepted(proof, config, run.log, run.progress))
     storage = await run.unless_stopped(open_or_repair(config, data_dir, logger))
     is_unasked = storage.found is DataDirContents.NOTHING and not config.initial_cluster_state_given

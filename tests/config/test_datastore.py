@@ -126,7 +126,7 @@ def test_service_keeps_a_password_that_came_from_a_variable(monkeypatch, tmp_pat
     installed = []
     monkeypatch.setattr(service_settings, "service_variables", lambda: {VARIABLE: URL})
     monkeypatch.setattr(service, "check", lambda _: None)
-    monkeypatch.setattr(service, "install", lambda flags, _: installed.extend(flags))
+    monkeypatch.setattr(service, "install", lambda flags, *_: installed.extend(flags))
     service.run([f"--data-dir={tmp_path}"])
     assert f"--datastore-endpoint={URL}" in installed
     assert not service._lacks_backups(installed, tmp_path)

@@ -15,7 +15,7 @@ from kvshim.backup.sending.left_behind import is_related
 from kvshim.backup.sending.progress import SenderState
 from kvshim.backup.sending.resuming import label_of, resume
 from kvshim.backup.work.job_reports import FoundHistory, Surveyed
-from kvshim.store.backend.member_file import Outdated, WaitNote
+from kvshim.store.backend.member_file import WaitNote, WaitReason
 
 LOST_MS_MAX: Final = 3_600_000
 """A disk that lies, or a failover to a replica, loses less. Neither must need a person."""
@@ -58,7 +58,7 @@ async def proof_of_newer_data(
         return None
     heads = [head for head in surveyed.heads if is_related(head, host)]
     return WaitNote(
-        Outdated.BEHIND_BACKUPS,
+        WaitReason.BEHIND_BACKUPS,
         finding,
         newer=tuple(label_of(host, each) for each in own),
         backup_to=state.destination.url,

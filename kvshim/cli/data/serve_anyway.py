@@ -15,17 +15,17 @@ from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
 from kvshim.cluster.operator.admin_socket import AdminError, NotRunning
-from kvshim.store.backend.member_file import SERVE_NAME, Outdated, read_member
+from kvshim.store.backend.member_file import SERVE_NAME, WaitReason, read_member
 from raft.paths import exists
 
 END_SECONDS_MAX: Final = 30.0
 POLL_SECONDS: Final = 0.1
 
 _CONSEQUENCES: Final = {
-    Outdated.EMPTY: "It will begin an empty cluster. The backups are kept.",
-    Outdated.BEHIND_BACKUPS: "It will serve its own data, without the writes that only its backups"
-    " or another copy have. The backups are kept.",
-    Outdated.RECOVERED: "This cluster will serve without the writes of the new one. If that still"
+    WaitReason.EMPTY: "It will begin an empty cluster. The backups are kept.",
+    WaitReason.BEHIND_BACKUPS: "It will serve its own data, without the writes that only its"
+    " backups or another copy have. The backups are kept.",
+    WaitReason.RECOVERED: "This cluster will serve without the writes of the new one. If that still"
     " runs, clients may write to both.",
 }
 

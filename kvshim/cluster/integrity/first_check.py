@@ -17,6 +17,7 @@ from kvshim.cluster.integrity.store_check import StoreCheck
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.store.backend.member_file import MemberNote, change_member, read_member
 from kvshim.store.backend.repairs import Part, has_unfinished_repair
+from raft.aio.futures import shielded
 
 CLIENT_SECONDS_MAX: Final = 5.0
 """How long clients wait for the check, unless damage is recorded."""
@@ -51,7 +52,7 @@ class FirstCheck:
 
     async def has_passed(self) -> bool:
         """Wait for the result. False if there is no check."""
-        return self._task is not None and await asyncio.shield(self._task)
+        return self._task is not None and await shielded(self._task)
 
     def cancel(self) -> None:
         if self._task is not None:

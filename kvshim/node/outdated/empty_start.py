@@ -24,7 +24,7 @@ from kvshim.node.startup.founding import own_incarnation
 from kvshim.node.startup.initial_members import initial_members
 from kvshim.pki.decoding import decode_file
 from kvshim.recovery.comparison.member_client import OutsiderClient, options_by_flags
-from kvshim.store.backend.member_file import MemberNote, Outdated, WaitNote, read_member
+from kvshim.store.backend.member_file import MemberNote, WaitNote, WaitReason, read_member
 
 ASK_SECONDS: Final = 1.0
 
@@ -40,7 +40,7 @@ async def wait_beside_backups(
     heads = [head for head in await _heads(url, log.logger) if head.label not in note.accepted]
     if heads and not _is_after_kubeadm_init(config, max(head.time_ms for head in heads)):
         proof = WaitNote(
-            Outdated.EMPTY,
+            WaitReason.EMPTY,
             f"it has no data, but {redacted_url(url)} holds the backups of a cluster",
             newer=tuple(head.label for head in heads),
             backup_to=url,

@@ -18,8 +18,8 @@ from kvshim.cluster.membership.member_calls import ACCEPTS_NEWER
 from kvshim.cluster.membership.peers import Peers
 from kvshim.store.backend.member_file import (
     MemberNote,
-    Outdated,
     WaitNote,
+    WaitReason,
     accept_newer,
     read_member,
 )
@@ -42,7 +42,7 @@ class RecoveredPeers:
         self._accepted = set(note.accepted)
         self._now = asyncio.get_running_loop().time
         self._is_new_until = self._now() + FIRST_SECONDS
-        if note.wait.kind is Outdated.RECOVERED:
+        if note.wait.kind is WaitReason.RECOVERED:
             context.outdated.set(note.wait)
         peers.events.on_unreachable.append(self._on_unreachable)
         peers.calls.answer(ACCEPTS_NEWER, self._accepts)
@@ -82,7 +82,7 @@ class RecoveredPeers:
             return
         names = {member.id: member.name for member in context.registry.members}
         name = name_or_id(names.get(member_id), member_id)
-        finding = f"{name} was recovered into a new cluster ({cluster}), which replaces this one"
+        finding = f"its cluster was replaced: {name} was recovered into the new cluster {cluster}"
         context.outdated.set(
-            WaitNote(Outdated.RECOVERED, finding, (cluster,), recovered_member=member_id)
+            WaitNote(WaitReason.RECOVERED, finding, (cluster,), recovered_member=member_id)
         )

@@ -10,14 +10,14 @@ from kvshim.advice.machine import Machine
 from kvshim.advice.node_setup import NodeSetup
 from kvshim.base.advice import Needs, Step, under
 from kvshim.cluster.operator.newest_data import Candidate, Origin
-from kvshim.store.backend.member_file import MemberNote, Outdated, WaitNote, read_member
+from kvshim.store.backend.member_file import MemberNote, WaitNote, WaitReason, read_member
 
 
 def ways_on(proof: WaitNote, here: Machine, setup: NodeSetup) -> list[Step]:
     """Each way to end the wait. The one that gives up the newer data comes last."""
     rejoin = [here.stop(), here.move_data_aside(), Step("add this machine to that cluster again")]
     match proof.kind:
-        case Outdated.EMPTY:
+        case WaitReason.EMPTY:
             replace_this = "run `kvshim status --all` on one of them, and replace this member"
             return [
                 MOUNT_DISK,
@@ -25,7 +25,7 @@ def ways_on(proof: WaitNote, here: Machine, setup: NodeSetup) -> list[Step]:
                 *_restores(proof, here, setup, "any writes that the backups lack"),
                 _serve(here, "if you want an empty cluster", "the old cluster's keys and users"),
             ]
-        case Outdated.BEHIND_BACKUPS:
+        case WaitReason.BEHIND_BACKUPS:
             put_back = [here.stop(), Step("put that disk back"), here.start()]
             return [
                 *under("if the node's current disk still exists", put_back),

@@ -88,10 +88,10 @@ class FrontEndNote:
     """The highest revision of a cache that the log in PostgreSQL has lost."""
 
 
-class Outdated(StrEnum):
+class WaitReason(StrEnum):
     """Why a node waits for the operator."""
 
-    NO = ""
+    NONE = ""
     EMPTY = "empty"
     BEHIND_BACKUPS = "behind-backups"
     RECOVERED = "recovered"
@@ -101,7 +101,7 @@ class Outdated(StrEnum):
 class WaitNote:
     """The proof that a node's data is outdated (docs/adr/0077)."""
 
-    kind: Outdated = field(default=Outdated.NO, metadata={"key": "outdated"})
+    kind: WaitReason = field(default=WaitReason.NONE, metadata={"key": "outdated"})
     finding: str = field(default="", metadata={"key": "outdated_finding"})
     newer: tuple[str, ...] = field(default=(), metadata={"key": "outdated_by"})
     """The labels of the histories, or the id of the cluster, that have newer data."""

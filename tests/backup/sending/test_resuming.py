@@ -81,6 +81,8 @@ async def resumed_by(source):
     await survey(SurveyJob(job), source.place, reports.append, time.monotonic)
     status = SimpleNamespace(commit_index=source.index, membership=Membership(frozenset({7})))
     host = SimpleNamespace(
+        cluster_id=0,
+        left_histories=tuple,
         founding=lambda: FIRST.founding,
         log_status=lambda: status,
         log_path=source.directory / "raft.db",

@@ -134,7 +134,7 @@ async def test_repair_of_a_stopped_member_fails_at_once(monkeypatch) -> None:
     assert says(said, wording("repair.not_responding", name="member db"))
 
 
-async def test_writer_tells_all_front_ends_though_one_does_not_answer() -> None:
+async def test_writer_tells_all_front_ends_though_one_does_not_answer(tmp_path) -> None:
     asked: list[int] = []
 
     async def ask(member: int, *_: object) -> None:
@@ -143,6 +143,7 @@ async def test_writer_tells_all_front_ends_though_one_does_not_answer() -> None:
 
     members = [Member(id=id_) for id_ in NAMES]
     registry = SimpleNamespace(members=members, own_id=OWN)
-    discard = CacheDiscard(Mock(registry=registry), Mock(calls=Mock(ask=ask)), Mock(), print)
+    context = Mock(data_dir=tmp_path, registry=registry)
+    discard = CacheDiscard(context, Mock(calls=Mock(ask=ask)), Mock(), print)
     await discard.set_corrupt(UNKNOWN_MEMBER, True)
     assert sorted(asked) == [SECOND, THIRD]

@@ -121,20 +121,21 @@ async def test_comparisons_are_paced_by_all_their_tries_but_run_daily(
 
 
 @pytest.mark.virtual_time
-async def test_older_member_keeps_its_vote_but_a_silent_one_does_not() -> None:
+async def test_older_member_keeps_its_vote_but_a_silent_one_does_not(tmp_path) -> None:
     async def ask(member: int, *_: object) -> CheckReply:
         if member > 3:
             raise CallRefused("unknown-method", "") if member == 4 else TimeoutError
         return CheckReply(passed=member == 2)
 
     peers = Mock(reached=lambda: {2, 3, 4, 5}, calls=Mock(ask=ask))
-    assert await StoreSurvey(Mock(), peers, Mock(), Mock()).check({2, 3, 4, 5, 6}) == {2, 4}
+    survey = StoreSurvey(Mock(data_dir=tmp_path), peers, Mock(), Mock())
+    assert await survey.check({2, 3, 4, 5, 6}) == {2, 4}
 
 
 @pytest.mark.virtual_time
 @pytest.mark.parametrize("state", ["damaged", "replacing", "forked"])
-async def test_unfit_member_gives_no_hash_and_keeps_nobody_waiting(state: str) -> None:
-    context = Mock(registry=Mock(own_id=1), store=Mock(revision=1))
+async def test_unfit_member_gives_no_hash_and_keeps_nobody_waiting(tmp_path, state: str) -> None:
+    context = Mock(data_dir=tmp_path, registry=Mock(own_id=1), store=Mock(revision=1))
     context.log.status().refusal = "a fork" * (state == "forked")
     store = Mock(is_damaged=state == "damaged", is_replacing=state == "replacing")
     survey = StoreSurvey(context, Mock(), Mock(), store)
@@ -222,8 +223,8 @@ async def test_stores_that_lack_a_revision_agree_only_if_they_are_equal(tmp_path
     ],
     ids=["diverged", "further in the log", "beside 0.4.0"],
 )
-async def test_compared_revision_is_one_that_nobody_waits_for(others, compared) -> None:
-    context = Mock(store=Mock(revision=5, applied_index=9))
+async def test_compared_revision_is_one_that_nobody_waits_for(tmp_path, others, compared) -> None:
+    context = Mock(data_dir=tmp_path, store=Mock(revision=5, applied_index=9))
     peers = Mock(reached=lambda: {2, 3})
     peers.calls.ask = AsyncMock(side_effect=[StoreHashes((), (), *each) for each in others])
     assert await StoreSurvey(context, peers, Mock(), Mock()).highest_revision({2, 3}) == compared

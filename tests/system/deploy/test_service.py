@@ -115,7 +115,7 @@ def test_install_service_adds_nothing_to_a_config_file(monkeypatch, tmp_path):
     installed = []
     monkeypatch.setattr(service_settings, "service_variables", dict)
     monkeypatch.setattr(service, "check", lambda _: None)
-    monkeypatch.setattr(service, "install", lambda flags, _: installed.extend(flags))
+    monkeypatch.setattr(service, "install", lambda flags, *_: installed.extend(flags))
     service.run([f"--config-file={file}"])
     assert installed == [f"--config-file={file}"]
 
