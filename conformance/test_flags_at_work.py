@@ -5,6 +5,7 @@ import json
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from conformance.build import TARGETS, build
 from tests.support.datastore import ETCDCTL, Datastore, Kind
 
 PEER_URL = "http://127.0.0.1:2380"
+PAGE, OTHER_PAGE = "http://a.example:80", "http://c.example"
 SAME_IDS = (f"--initial-advertise-peer-urls={PEER_URL}", f"--initial-cluster=story={PEER_URL}")
 
 
@@ -55,32 +57,31 @@ def test_initial_cluster_token_determines_the_ids(tmp_path: Path, token: str):
 
 
 @pytest.mark.parametrize(
-    "flags",
+    ("flags", "admitted"),
     [
-        [],
-        ["--cors=http://a.example:80"],
-        ["--cors=http://a.example:80,http://b.example:80"],
-        ["--cors=*"],
+        ([], ()),
+        (["--cors=http://a.example:80"], (PAGE,)),
+        (["--cors=http://a.example:80,http://b.example:80"], (PAGE,)),
+        (["--cors=*"], (PAGE, OTHER_PAGE)),
     ],
-    ids=lambda flags: "".join(flags) or "default",
+    ids=["default", "one", "two", "all"],
 )
-def test_cors_headers(tmp_path: Path, flags: list[str]):
+def test_cors_headers(tmp_path: Path, flags: list[str], admitted: tuple[str, ...]):
+    """docs/differences.md: etcd serves every page, and kvshim only those that `--cors` names."""
     with both_servers(tmp_path, *flags) as stores:
-        for method, origin in [
-            ("POST", "http://a.example:80"),
-            ("POST", "http://c.example"),
-            ("OPTIONS", "http://a.example:80"),
-            ("OPTIONS", "http://c.example"),
-        ]:
+        for method, origin in product(("POST", "OPTIONS"), (PAGE, OTHER_PAGE)):
             etcd, kvshim = (
                 response_of(store, method, "/v3/kv/range", Origin=origin) for store in stores
             )
-            assert etcd == kvshim, (method, origin)
+            if origin in admitted:
+                assert etcd == kvshim, (method, origin)
+            else:
+                assert (etcd[0], kvshim) == (200, (403, {})), (method, origin)
 
 
 @pytest.mark.parametrize("switch", ["true", "false"])
 def test_enable_grpc_gateway(tmp_path: Path, switch: str):
-    with both_servers(tmp_path, f"--enable-grpc-gateway={switch}") as stores:
+    with both_servers(tmp_path, f"--enable-grpc-gateway={switch}", "--cors=*") as stores:
         for path in ("/v3/kv/range", "/v3/nothing", "/version", "/health"):
             method = "POST" if "v3" in path else "GET"
             etcd, kvshim = (response_of(store, method, path) for store in stores)

@@ -184,7 +184,7 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Datastore, 
     folder: Path = tmp_path_factory.mktemp("gateway")
     with (
         Datastore(Kind.ETCD, folder / "etcd") as etcd,
-        Datastore(Kind.KVSHIM, folder / "kvshim") as kvshim,
+        Datastore(Kind.KVSHIM, folder / "kvshim", ["--cors=*"]) as kvshim,  # etcd's default
     ):
         yield etcd, kvshim
 

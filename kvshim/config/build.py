@@ -144,7 +144,7 @@ def build(settings: Settings, notices: list[SettingWarning]) -> Config:
         peer_tls=_peer_tls(settings),
         auth=build_auth(settings, notices),
         enable_grpc_gateway=settings.flag("enable-grpc-gateway"),
-        cors=settings.unique_strings("cors") or ("*",),
+        cors=settings.unique_strings("cors"),
         host_whitelist=tuple(filter(None, settings.unique_strings("host-whitelist"))) or ("*",),
         metrics=_metrics_level(settings, notices),
         log=build_logs(settings, notices),

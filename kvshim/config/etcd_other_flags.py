@@ -104,8 +104,8 @@ SECURITY: tuple[Flag, ...] = (
         "TLS 1.2 cipher suites, by Go's names, in order of preference.",
     ),
     Flag(
-        _S, "cors", Kind.ORIGINS, "*", _O, Passing.CLUSTER,
-        "Origins allowed to make cross-origin HTTP requests (CORS); * allows all.",
+        _S, "cors", Kind.ORIGINS, "", _O, Passing.CLUSTER,
+        "Origins of web pages that may use the API, such as https://example.com:443; * allows all.",
     ),
     Flag(
         _S, "host-whitelist", Kind.STRINGS, "*", _O, Passing.MACHINE,

@@ -42,7 +42,7 @@ def test_defaults_are_a_local_node_with_etcds_limits():
     assert config.metrics is MetricsLevel.BASIC
     assert config.wal_bytes_max == 64 * 1024 * 1024
     assert not config.client_tls.available
-    assert config.cors == config.host_whitelist == ("*",)
+    assert (config.cors, config.host_whitelist) == ((), ("*",))
 
 
 def test_data_directory_defaults_to_the_members_name():
@@ -127,4 +127,5 @@ def test_host_whitelist_and_cors_are_sets():
     config = config_of(["--host-whitelist=b,a,b", "--cors=http://b:1,http://a:1"])
     assert config.host_whitelist == ("a", "b")
     assert config.cors == ("http://a:1", "http://b:1")
-    assert config_of(["--host-whitelist=", "--cors="]).host_whitelist == ("*",)
+    empty = config_of(["--host-whitelist=", "--cors="])
+    assert (empty.cors, empty.host_whitelist) == ((), ("*",))

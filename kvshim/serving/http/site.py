@@ -1,6 +1,7 @@
 """The applications behind plain HTTP: pages, and on the client port also the gateway.
 
-The client port checks hosts and origins as etcd does. Event loop only.
+The client port checks hosts as etcd does. Unlike etcd, it refuses the API to a web page whose
+origin is not allowed: a POST takes effect even if the browser hides its answer. Event loop only.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class Site:
         """
         self._pages = pages
         self._gateway = gateway
-        self._origins = frozenset(origins)
+        self._origins = frozenset(origins) | frozenset(map(_as_browsers_send, origins))
         self._hosts = frozenset(host.lower() for host in hosts)
         self._refuses_names = refuses_names
 
@@ -84,8 +85,15 @@ class Site:
         if request.common_name and is_v3 and self._gateway is not None and self._refuses_names():
             await reply(exchange, error_text(400, NAME_IGNORED))
             return
-        exchange.extra_headers = self._cors(request.headers.get("origin", ""))
-        if request.method == "OPTIONS":
+        origin = request.headers.get("origin")
+        exchange.extra_headers = self._cors(origin or "")
+        if is_v3 and origin is not None and not exchange.extra_headers:
+            text = (
+                f"requests from web pages are refused: to allow the origin {origin!r}, add it to"
+                " --cors with its port"
+            )
+            await reply(exchange, error_text(403, text))
+        elif request.method == "OPTIONS":
             await exchange.begin(200, (("Content-Length", "0"),))
         elif self._gateway is not None and is_v3:
             await self._gateway.answer(exchange)
@@ -105,6 +113,11 @@ class Site:
             ("Access-Control-Allow-Methods", CORS_METHODS),
             ("Access-Control-Allow-Origin", allowed),
         )
+
+
+def _as_browsers_send(origin: str) -> str:
+    """The origin without a default port, which `--cors` requires and browsers omit."""
+    return origin.removesuffix(":443" if origin.startswith("https:") else ":80")
 
 
 async def _body_is_small(exchange: Exchange, bytes_max: int) -> bool:
