@@ -29,7 +29,13 @@ from kvshim.cluster.upkeep.physical_compaction import PhysicalCompaction
 from kvshim.cluster.upkeep.quota import Quota
 from kvshim.cluster.upkeep.reserve import ReserveState
 from kvshim.node.reports import Reports
-from kvshim.store.apply.outcome import AlarmChanged, BatchOutcome, Outcome, StoreReplaced
+from kvshim.store.apply.outcome import (
+    AlarmChanged,
+    BatchOutcome,
+    Outcome,
+    PermissionsChanged,
+    StoreReplaced,
+)
 from kvshim.store.watch.hub import Hub
 
 
@@ -83,6 +89,8 @@ class OutcomeDispatcher:
             self.version.observe(outcome.effects)
             self._report(self.alarms.observe(outcome.effects), outcome.revision)
             self.quota.observe(self.alarms.own_nospace)
+            if any(isinstance(effect, PermissionsChanged) for effect in outcome.effects):
+                self.hub.end_forbidden_watches()
         self.quota.applied(outcome.events)
         self.proposer.resolve(outcome.answers)
         self.reader.advance(outcome.applied_index)

@@ -1,4 +1,4 @@
-"""When an open watch is checked again."""
+"""An open watch is checked again after every change of users or roles."""
 
 import pytest
 
@@ -8,23 +8,31 @@ from kvshim.auth.watch_permit import WatchPermit
 from kvshim.base.errors import WatchNotPermitted
 from kvshim.base.types import KeyRange
 
+KEY = KeyRange.of(b"key", b"")
 
-def test_watch_outlives_a_change_of_permissions_but_not_a_snapshot():
+
+def test_permit_lapses_before_the_event_loop_learns_of_the_change():
     registry = AuthRegistry(AuthState())
-    registry.caught_up()
-    permit = WatchPermit(registry, NOBODY, KeyRange.of(b"key", b""))
+    permit = WatchPermit(registry, NOBODY, KEY)
     registry.state = AuthState(enabled=True)
-    permit.require()
-    registry.replace(registry.state)
     with pytest.raises(WatchNotPermitted):
         permit.require()
 
 
-def test_asking_whether_a_permit_is_valid_does_not_renew_it():
+def test_permit_that_was_valid_lapses_with_a_snapshot():
     registry = AuthRegistry(AuthState())
-    registry.caught_up()
-    permit = WatchPermit(registry, NOBODY, KeyRange.of(b"key", b""))
-    registry.replace(registry.state)
+    permit = WatchPermit(registry, NOBODY, KEY)
+    registry.replace(AuthState())
     assert permit.is_valid()
-    registry.state = AuthState(enabled=True)
+    registry.replace(AuthState(enabled=True))
     assert not permit.is_valid()
+    assert not permit.is_valid()
+
+
+def test_permit_is_not_checked_again_while_nothing_changes():
+    registry = AuthRegistry(AuthState())
+    permit = WatchPermit(registry, NOBODY, KEY)
+    registry.state = registry.state.changed()
+    permit.require()
+    object.__setattr__(registry.state, "enabled", True)  # a check would now fail
+    permit.require()

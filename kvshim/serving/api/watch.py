@@ -117,10 +117,7 @@ class WatchService:
             await stream.outbox.wait_for_capacity()
 
     async def _create(self, call: BidiCall, stream: WatchStream, spec: WatchSpec) -> None:
-        """Create a watcher.
-
-        As in etcd, it outlives a change of permissions. `WatchPermit` has the exceptions.
-        """
+        """Create a watcher. Unlike etcd's, it ends with its permission."""
         if self._access is not None and spec.start_revision >= 0:
             permit = await self._access.permit_watch(call, spec.keys)
             if isinstance(permit, str):

@@ -40,7 +40,7 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.etcd.auth_pb2 import Permission, Role, User, UserAddOptions
 from kvshim.pb.kvshim.command_pb2 import LoginRequest, LoginResponse
 from kvshim.store.apply.commands import Command
-from kvshim.store.apply.outcome import Applied
+from kvshim.store.apply.outcome import Applied, PermissionsChanged
 from kvshim.store.apply.permission_checks import check_command
 from kvshim.store.apply.versions import USER_ORDER_VERSION
 from kvshim.store.mvcc.store import WriteBatch
@@ -110,7 +110,9 @@ class AuthApplier:
             return self._login(command.request, index, batch.revision)
         change, response = _CHANGES[command.kind]
         change(self, batch, command.request)
-        return Applied(response(header=rpc_pb2.ResponseHeader(revision=batch.revision)))
+        header = rpc_pb2.ResponseHeader(revision=batch.revision)
+        effects = [PermissionsChanged()] if self.state.enabled else []
+        return Applied(response(header=header), effects=effects)
 
     # --- one method for each command: all checks first, then the change ------------------------
 

@@ -62,8 +62,19 @@ class VersionRaised:
     version: int
 
 
+@dataclass(frozen=True, slots=True)
+class PermissionsChanged:
+    """Authentication is on, and has just been enabled or its users or roles have changed."""
+
+
 Effect: TypeAlias = (
-    LeaseGranted | LeaseRevoked | LeaseCheckpointed | AlarmChanged | MembersChanged | VersionRaised
+    LeaseGranted
+    | LeaseRevoked
+    | LeaseCheckpointed
+    | AlarmChanged
+    | MembersChanged
+    | VersionRaised
+    | PermissionsChanged
 )
 
 

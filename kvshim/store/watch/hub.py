@@ -175,6 +175,14 @@ class Hub:
         previous, self._revision = self._revision, revision
         self._send_to_history([KeyRange(b"", None)], Revision(previous + 1))
         self._feed_slow_watchers()
+        self.end_forbidden_watches()
+
+    def end_forbidden_watches(self) -> None:
+        """End each stream with a watcher that has lost its permission."""
+        for watcher, stream in self._stream_of.items():
+            permit = watcher.spec.permit
+            if permit is not None and not permit.is_valid():
+                stream.fail(errors.WatchNotPermitted())
 
     def end_watches(self) -> None:
         """End all watches, because their clients may have read wrong data.
