@@ -55,10 +55,7 @@ def bring_back_kubernetes(kind: SetupFor) -> list[Step]:
             f"on each machine, check that {plane.name} runs and uses kvshim, and read the log",
             shell("journalctl", "-u", plane.unit, "-n", "50"),
         ),
-        Step(
-            "ignore this, or end the warning by restarting kvshim on one member at a time",
-            condition="if you have stopped it on purpose",
-        ),
+        Step("ignore this", condition="if you have stopped it on purpose"),
         Step(
             "turn this warning off, on one member at a time",
             "kvshim setup --kubernetes-down-after=0",

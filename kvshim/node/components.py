@@ -494,11 +494,17 @@ def _assemble(core: _Core, handler: _Later[CorruptionHandler]) -> Components:
     client_expiry = ClientExpiry(*member, context.logger)
     periodic = StatusRequest(reuses_check=True)
     later_operator = _Later[Operator]()
+    kubernetes = KubernetesWatch(
+        context,
+        lambda: later_operator.get().status.admin(periodic),
+        partial(_is_rehearsal, context),
+    )
     notifications = Notifications(
         context,
         peers.calls,
         lambda: later_operator.get().status.admin(periodic),
         lambda cause: second_cluster.is_sent_by_others(cause) or corruption_handler.will_end(cause),
+        kubernetes,
     )
     joining = Joining(
         context,
@@ -539,7 +545,7 @@ def _assemble(core: _Core, handler: _Later[CorruptionHandler]) -> Components:
         partial(core.reports.failed_snapshots.causes, context, peers),
         core.own_log.peer_causes,
         client_expiry,
-        KubernetesWatch(context, lambda: later_operator.get().status.admin(periodic)),
+        kubernetes,
         context.served.refusals,
         partial(refusal_causes, context.served.refusals, *member, context.data_dir),
         notifications,
@@ -605,11 +611,15 @@ def _time_notes(core: _Core) -> TimeNotes:
     )
 
 
+def _is_rehearsal(context: MemberContext) -> bool:
+    with context.store.read_committed() as view:
+        return bool(view.meta(REHEARSAL))
+
+
 def _joiners_flags(context: MemberContext) -> list[str]:
     """A rehearsal's flags omit backups, and leave the joining machine's service alone."""
-    with context.store.read() as view:
-        if view.meta(REHEARSAL):
-            return shared_flags(replace(context.config, backup=None))
+    if _is_rehearsal(context):
+        return shared_flags(replace(context.config, backup=None))
     return [*_AS_SERVICE * is_service(), *flags_for_joiner(context.config)]
 
 

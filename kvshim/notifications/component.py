@@ -17,6 +17,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.json_values import to_json
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import NOTIFIED, MemberCalls
+from kvshim.cluster.operator.kubernetes_watch import KubernetesWatch
 from kvshim.notifications.unclean_starts import UncleanStarts
 from kvshim.store.backend.repairs import recorded_repairs
 
@@ -33,6 +34,7 @@ class Notifications:
         calls: MemberCalls,
         status: Callable[[], Awaitable[NodeStatus]],
         is_sent_by_others: Callable[[Cause], bool],
+        kubernetes: KubernetesWatch,
     ) -> None:
         """`is_sent_by_others` selects the problems that another cluster, or a repair, reports."""
         self._context = context
@@ -48,6 +50,7 @@ class Notifications:
                 status,
                 self._starts,
                 is_sent_by_others=is_sent_by_others,
+                kubernetes=kubernetes,
             )
         calls.answer(NOTIFIED, self._answer)
 

@@ -23,6 +23,7 @@ from kvshim.base.periodic import next_tick
 from kvshim.base.text import name_or_id
 from kvshim.cluster.membership.context import MemberContext, own_name
 from kvshim.cluster.membership.member_calls import MemberCalls
+from kvshim.cluster.operator.kubernetes_watch import KubernetesWatch
 from kvshim.config.model import NotifyConfig
 from kvshim.logs import LogEvent
 from kvshim.notifications.agreement import Agreement
@@ -41,7 +42,7 @@ from kvshim.notifications.messages import (
 )
 from kvshim.notifications.not_serving import start_delay
 from kvshim.notifications.outbox import MessageOutbox
-from kvshim.notifications.problems import observation_of
+from kvshim.notifications.problems import key_of, observation_of
 from kvshim.notifications.schedule import Schedule
 from kvshim.notifications.unclean_starts import UncleanStarts
 from kvshim.store.backend.repairs import recorded_repairs
@@ -64,12 +65,14 @@ class ClusterNotifier:
         starts: UncleanStarts,
         *,
         is_sent_by_others: Callable[[Cause], bool],
+        kubernetes: KubernetesWatch,
     ) -> None:
         self._context = context
         self._config = config
         self._status = status
         self._starts = starts
         self._is_sent_by_others = is_sent_by_others
+        self._kubernetes = kubernetes
         self._schedule = Schedule(config.delay_s, {}, start_delay(config))
         self.agreement = Agreement(
             self._schedule, calls, context.registry.own_id, lambda: list(self._names())
@@ -128,6 +131,8 @@ class ClusterNotifier:
                 self._health = status.health
                 observation = observation_of(status).covering(self._is_sent_by_others)
                 self._schedule.observe(observation, seconds)
+                if self._kubernetes.awaits_renewal:
+                    self._schedule.keep_open([key_of(StatusCode.KUBERNETES_DOWN.cause(""))])
                 self._wake()
             await next_tick(self._config.poll_s)
 

@@ -63,7 +63,11 @@ class Site:
             )
             calls = Mock(ask=partial(self._ask, member))
             self.parts[member] = Notifications(
-                context, calls, partial(self._status, member), self.sent_by_others.__contains__
+                context,
+                calls,
+                partial(self._status, member),
+                self.sent_by_others.__contains__,
+                Fake(awaits_renewal=False),
             )
             self.handlers[member] = calls.answer.call_args.args[1]
             self.tasks[member] = asyncio.create_task(self.parts[member].run())

@@ -1,11 +1,17 @@
 """Real members notice that Kubernetes has stopped writing, and one of them says so."""
 
+import subprocess
 import threading
+import time
 from contextlib import contextmanager, suppress
 
 import grpc
 import pytest
 
+from kvshim.cli.cluster.status import ask_node
+from kvshim.logs import LogEvent
+from tests.support.datastore import Datastore, Kind
+from tests.support.program import KVSHIM
 from tests.support.verdicts import wait_for_verdict
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
@@ -51,9 +57,35 @@ def test_one_message_tells_of_a_stopped_control_plane_and_one_of_its_return(rece
             receiver.wait("resolved", "[kubernetes-down]")
         assert len(receiver.of("problem", "[kubernetes-down]")) == 1
 
-        all_say("kubernetes-down")
-        for member in cluster.members:  # as advised after a deliberate stop
-            member.stop()
-            cluster.restart(member)
-            cluster.wait_leader(everyone=True)
-        all_say()
+
+def test_power_cut_ends_neither_the_warning_nor_its_notification(receiver, tmp_path):
+    flags = "--setup-for=k3s", "--kubernetes-down-after=6s", *receiver.flags("1s")
+    with Cluster(1, tmp_path, *flags) as cluster:
+        node = cluster.start()
+        with control_plane(node):
+            pass
+        receiver.wait("problem", "[kubernetes-down]")
+        wait_until(lambda: LogEvent.NOTIFIED in node.log.read_text(), 60, node.tail)  # and saved
+        node.kill()
+        cluster.restart(node)
+        wait_for_verdict(node.data_dir, 0)  # Kubernetes gets the whole time to start
+        wait_for_verdict(node.data_dir, 0, "kubernetes-down")
+        assert not receiver.of("resolved", "[kubernetes-down]")
+        with control_plane(node):
+            receiver.wait("resolved", "[kubernetes-down]")
+        assert len(receiver.of("problem", "[kubernetes-down]")) == 1
+
+
+def test_rehearsal_is_silent_even_with_the_flags_of_the_real_node(tmp_path):
+    flags = ["--setup-for=k3s", "--kubernetes-down-after=2s"]
+    snapshot, trial = tmp_path / "snapshot.db", Datastore(Kind.KVSHIM, tmp_path / "trial", flags)
+    with Datastore(Kind.KVSHIM, tmp_path / "real") as real, client(real.target) as etcd:
+        etcd.put(b"/registry/leases/kube-node-lease/one", b"x")
+    export = ["export", f"--data-dir={real.data_dir}", snapshot]
+    restore = ["restore", f"--from={snapshot}", f"--data-dir={trial.data_dir}", "--rehearse"]
+    for words in (export, restore):
+        subprocess.run([KVSHIM, *words], check=True, capture_output=True, timeout=120)
+    with trial:
+        time.sleep(6)  # nothing tells that a warning has not come
+        codes = {cause.code for cause in ask_node(trial.data_dir).health.causes}
+    assert "kubernetes-down" not in codes

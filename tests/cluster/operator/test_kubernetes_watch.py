@@ -29,7 +29,8 @@ class Member:
         context.reader = AsyncMock(on_thread=AsyncMock(side_effect=lambda read: read()))
         context.store.read = lambda: nullcontext(self)
         context.store.read_committed = lambda: nullcontext(self.committed)
-        self.watch = KubernetesWatch(context, self.status)
+        self.is_rehearsal = False
+        self.watch = KubernetesWatch(context, self.status, lambda: self.is_rehearsal)
 
     def versions_without_values(self, keys, _at, _limit):
         found = (at for key, at in self.keys.items() if keys.start <= key < keys.end)
@@ -72,10 +73,36 @@ async def test_keys_that_expire_and_other_clients_do_not_postpone_the_warning(me
     assert await member.warns_after(1)
 
 
-async def test_member_that_has_seen_no_change_since_its_start_neither_warns_nor_writes():
+async def test_restarted_member_warns_after_the_whole_time_since_the_store_has_leases():
     member = Member()
+    assert not await member.warns_after(LOOKS)
+    assert await member.warns_after(1)
+
+
+async def test_member_neither_warns_nor_writes_before_the_first_lease():
+    member = Member()
+    member.keys = {b"/registry/namespaces/default": 1}
     assert not await member.warns_after(3 * LOOKS)
     member.status.assert_not_awaited()
+    member.put(NODE_LEASE)
+    assert await member.warns_after(1 + LOOKS)
+
+
+async def test_rehearsal_never_warns():
+    member = Member()
+    member.is_rehearsal = True
+    assert not await member.warns_after(3 * LOOKS)
+    member.status.assert_not_awaited()
+
+
+async def test_restarted_member_awaits_a_renewal_unless_the_warning_is_off():
+    member = Member()
+    await member.warns_after(2)
+    assert member.watch.awaits_renewal
+    member.put(NODE_LEASE)
+    await member.warns_after(1)
+    assert not member.watch.awaits_renewal
+    assert not Member("--setup-for=k3s", "--kubernetes-down-after=0").watch.awaits_renewal
 
 
 @pytest.mark.parametrize("failure", [None, ClusterHasNoLeader, CorruptStore("a bad page")])
