@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from conformance.kubernetes.client import MERGE_PATCH
-from conformance.undo.control_plane import Terminal, commands
+from conformance.undo.control_plane import Terminal, commands, control_plane
 from conformance.undo.shops import CLAIMS, MakeTwins, Shop, Tool, warnings
 from conformance.undo.simulated import VOLUMES
 
@@ -202,3 +202,26 @@ def test_two_owners_and_a_finalizer(make_twins: MakeTwins, terminal: Terminal):
     terminal.undo(undo(shop, f"cm/a --revision {before}"))
 
     assert metadata().items() <= shop.objects("secrets")["c"]["metadata"].items()
+
+
+def test_script_changes_only_its_own_cluster(
+    make_twins: MakeTwins, terminal: Terminal, tmp_path: Path
+):
+    """Its user has rights to one namespace. The other cluster then stands for a rebuilt one."""
+    shop = make_twins().shop
+    shop.run("kubectl create configmap prices")
+    shop.run("kubectl create rolebinding ann --clusterrole=edit --user=ann")
+    shop.run("kubectl delete configmap prices")
+    terminal.plan(undo(shop, "cm/prices"))
+    script, exists = "bash undo.yaml.d/undo.sh", f"kubectl get cm/prices -n {shop.namespace}"
+
+    with control_plane(tmp_path) as other:
+        other.terminal.run(f"kubectl create namespace {shop.namespace}")
+        other.terminal.run(f"cp -r {terminal.directory}/undo.yaml* .")
+        assert "--any-cluster" in other.terminal.show(script, code=1)
+        other.terminal.run(exists, code=1)
+        other.terminal.show(f"{script} --any-cluster && {exists}")
+
+    terminal.run("""sed 's/"client-key":/"as": "ann", &/' "$KUBECONFIG" > ann.config""")
+    terminal.run("KUBECONFIG=ann.config kubectl get namespace kube-system", code=1)
+    terminal.show(f"KUBECONFIG=ann.config {script} && {exists}")

@@ -33,7 +33,8 @@ def check_file(file: Path, *, force: bool) -> None:
 
 def write_files(plan: Plan, steps: Steps, file: Path, *, force: bool) -> None:
     check_file(file, force=force)
-    folder, files = Path(steps.folder), {**steps.files, SCRIPT_NAME: script_of(steps.commands)}
+    script = script_of(steps.commands, plan.landmarks)
+    folder, files = Path(steps.folder), {**steps.files, SCRIPT_NAME: script}
     _remove_folder(folder)
     if os.path.lexists(folder):
         raise KvshimError(f"{folder} is in the way: remove it, or pass another name in --output")

@@ -72,6 +72,8 @@ class Plan:
     warnings: list[str] = field(default_factory=list)
     """Data that is lost, and other results that the user may not want."""
     notes: list[str] = field(default_factory=list)
+    landmarks: dict[Name, str] = field(default_factory=dict)
+    """The UIDs of lasting objects. A cluster that has any of them is the right one."""
 
     @property
     def has_commands(self) -> bool:

@@ -70,6 +70,7 @@ def plan_incident(incident: Incident, cluster: KnownObjects) -> Plan:
             _plan_missing(plan, incident, name, cluster)
     finish(plan, cluster)
     _warn(plan, incident)
+    plan.landmarks = _landmarks(plan, cluster)
     if not cluster.is_live:
         _warn_of_present(plan)
     elif plan.replaced:
@@ -86,6 +87,18 @@ def name_list(names: Iterable[object]) -> str:
     texts = sorted(set(map(str, names)))
     more = len(texts) - _NAMES_MAX
     return ", ".join(texts[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
+
+
+def _landmarks(plan: Plan, cluster: KnownObjects) -> dict[Name, str]:
+    """Kubernetes creates these. Those in the namespace are for users with rights only there."""
+    home = next((name.namespace for name in plan.manifests if name.namespace), "default")
+    names = (
+        Name("namespaces", "", "kube-system"),
+        Name("serviceaccounts", home, "default"),
+        Name("configmaps", home, "kube-root-ca.crt"),
+    )
+    found = {name: cluster.present(name) for name in names}
+    return {name: uid for name, now in found.items() if now and (uid := uid_of(now.content))}
 
 
 def _plan_missing(plan: Plan, incident: Incident, name: Name, cluster: KnownObjects) -> None:
