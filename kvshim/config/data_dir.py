@@ -7,6 +7,8 @@ from pathlib import Path
 
 from kvshim.base.launch import in_container
 from kvshim.base.text import shell
+from kvshim.config.errors import ConfigError
+from kvshim.config.model import Config
 from kvshim.config.normalize import resolve_data_dir
 from kvshim.config.settings import NoticeKind, Settings, SettingWarning
 
@@ -22,20 +24,36 @@ def build_data_dir(settings: Settings) -> Path:
     return own if of_etcd is None or os.path.lexists(own) else of_etcd
 
 
-def unused_data_notices(settings: Settings, used: Path) -> list[SettingWarning]:
+def unused_data_notices(settings: Settings, config: Config, *, joins: bool) -> list[SettingWarning]:
     """Warn of data in NAME.etcd beside NAME.kvshim, which 0.5.0 created without looking.
 
-    A container runs one node, so there the data under any other name was probably its own.
+    A container runs one node, so there the data under any other name was probably its own. Raises
+    `ConfigError` if it would found a cluster beside that.
     """
     if settings.text("data-dir"):
         return []
-    renamed = sorted(Path().glob("*.kvshim")) if in_container() and os.access(".", os.X_OK) else []
-    return [
-        _ignored(other, used)
-        for other in filter(None, (_default_of_etcd(settings), *renamed))
-        if os.path.realpath(other) != os.path.realpath(used)
-        and any(os.path.exists(other / name) for name in ("member", "member.json"))
+    used, is_container = config.data_dir, in_container() and os.access(".", os.X_OK)
+    named = [*Path().glob("*.kvshim"), *Path().glob("*.etcd")] if is_container else []
+    others = [
+        other
+        for other in sorted(set(filter(None, (_default_of_etcd(settings), *named))))
+        if os.path.realpath(other) != os.path.realpath(used) and _has_data(other)
     ]
+    state = config.initial_cluster_state
+    may_found = not joins and not config.datastore_endpoint and state is not state.without_founding
+    if others and is_container and may_found and not _has_data(used):
+        raise ConfigError(
+            f"{used} is empty, but {others[0]} holds the data of a node with another --name: pass"
+            f" {shell(f'--data-dir={others[0]}')} to continue with that data, or"
+            f" {shell(f'--data-dir={used}')} to begin an empty cluster"
+        )
+    return [_ignored(other, used) for other in others]
+
+
+def _has_data(directory: Path) -> bool:
+    """Of etcd, of a member, of a node that has only joined, or of an import."""
+    names = "member", "member.json", "raft.db", "joined.json", "kv-1.db"
+    return any(os.path.exists(directory / name) for name in names)
 
 
 def _ignored(other: Path, used: Path) -> SettingWarning:

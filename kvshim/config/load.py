@@ -70,7 +70,7 @@ def load(argv: Sequence[str], environ: Mapping[str, str], *, joins: bool = False
     notices += resolve_flags(settings)
     config = build(settings, notices)
     notices += check(config, settings, joins=joins)
-    notices += unused_data_notices(settings, config.data_dir)
+    notices += unused_data_notices(settings, config, joins=joins)
     config = replace(config, dropped_protections=(*dropped_protections(config, settings, named),))
     return LoadedConfig(config, tuple(notices), settings.for_log())
 

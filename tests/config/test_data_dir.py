@@ -4,8 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from kvshim.config import ConfigError, load
 from tests.config.helpers import config_of, loaded
-from tests.support.messages import says, wording
+from tests.support.messages import pattern, says, wording
 
 
 @pytest.fixture(autouse=True)
@@ -60,12 +61,47 @@ def test_ignored_data_is_named_until_a_directory_is_chosen():
     assert [loaded([option]).notices for option in options] == [(), ()]
 
 
-def test_container_with_a_new_name_warns_of_the_data_under_its_old_one(monkeypatch):
+@pytest.fixture
+def container(monkeypatch):
+    """Its node has run as `default`."""
     make("default.kvshim")
     Path("default.kvshim/member.json").touch()
     assert loaded(["--name=a"]).notices == ()  # several nodes may share a shell's directory
     monkeypatch.setattr("os.getpid", lambda: 1)
-    (notice,) = loaded(["--name=a"]).notices
-    expected = wording("flags.ignored_data", used="a.kvshim", other="default.kvshim")
-    assert says(notice.reason, expected)
+
+
+@pytest.mark.usefixtures("container")
+@pytest.mark.parametrize("left", ["", "a.kvshim", "a.etcd"])
+def test_container_with_a_new_name_founds_nothing_beside_its_data(left):
+    make(left)
+    refusal = wording("flags.other_names_data", other="default.kvshim")
+    with pytest.raises(ConfigError, match=pattern(refusal)) as refused:
+        loaded(["--name=a"])
+    options = [word for word in str(refused.value).split() if word.startswith("--data-dir=")]
+    assert [loaded(["--name=a", option]).notices for option in options] == [(), ()]
     assert loaded([]).notices == ()
+
+
+@pytest.mark.usefixtures("container")
+def test_container_founds_nothing_beside_the_data_of_etcd_under_another_name():
+    Path("default.kvshim/member.json").unlink()
+    assert loaded(["--name=a"]).notices == ()
+    make("old.etcd/member")
+    with pytest.raises(ConfigError, match=pattern(wording("flags.other_names_data"))):
+        loaded(["--name=a"])
+
+
+@pytest.mark.usefixtures("container")
+@pytest.mark.parametrize("case", ["has data", "joins", "existing", "front end"])
+def test_container_that_founds_nothing_only_warns_of_the_data_under_another_name(case):
+    cluster = ["--initial-cluster=a=http://localhost:2380,b=http://b:2380"]
+    flags = {
+        "existing": ["--initial-cluster-state=existing", *cluster],
+        "front end": ["--datastore-endpoint=postgres://db/kvshim"],
+    }
+    if case == "has data":
+        make("a.kvshim")
+        Path("a.kvshim/member.json").touch()
+    outcome = load(["--name=a", *flags.get(case, ())], {}, joins=case == "joins")
+    expected = wording("flags.ignored_data", used="a.kvshim", other="default.kvshim")
+    assert any(says(notice.reason, expected) for notice in outcome.notices)
