@@ -24,6 +24,8 @@ def install(lab):
     first, *others = lab.add(1, 2, 3)
     first.receive(lab.previous)
     first.follow("package-install", {__version__: lab.previous.version})
+    first.follow("client-tls-install")
+    first.follow("client-certificate")
     kubeadm.init(lab, first, block("external-config"))
     for node in others:
         external.install_package(node, lab.previous)
