@@ -7,7 +7,7 @@ kvshim:
     node-3: {ansible_host: 10.0.0.3}
   vars:
     kvshim_package: ../../build/release/kvshim_0.9.0_amd64.deb
-    # For clients on other machines. Without this, only local clients are served.
+    # For clients on other machines. Without this, each member serves only its own host.
     kvshim_client_url: "https://{{ ansible_host }}:2379"
 
 kvshim_clients:

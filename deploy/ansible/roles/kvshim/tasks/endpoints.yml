@@ -4,6 +4,7 @@
     that: groups.kvshim | map('extract', hostvars) | selectattr('kvshim_client_url', 'undefined') | length == 0
     fail_msg: Set kvshim_client_url for the group kvshim in the inventory. Without it, members serve only local clients.
     quiet: true
+  when: not kvshim_is_own_client
 
 - name: Create the client folder
   ansible.builtin.file:

@@ -47,3 +47,9 @@
     daemon_reload: true
   timeout: 300
   when: not kvshim_is_outdated and (kvshim_data.matched > 0 or not ansible_check_mode)
+
+- name: Give this host the endpoint and a client certificate
+  ansible.builtin.include_tasks: endpoints.yml
+  vars:
+    kvshim_contact: "{{ inventory_hostname }}"
+  when: kvshim_is_own_client and not kvshim_is_outdated

@@ -23,3 +23,9 @@
   ansible.builtin.include_tasks: check.yml
   vars:
     kvshim_codes: []
+
+- name: Give this host the endpoint and a client certificate
+  ansible.builtin.include_tasks: endpoints.yml
+  vars:
+    kvshim_contact: "{{ inventory_hostname }}"
+  when: kvshim_is_own_client

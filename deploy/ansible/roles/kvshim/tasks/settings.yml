@@ -1,4 +1,19 @@
 ---
+# A member that has run keeps what it has, and a new one takes what its cluster has.
+- name: Check whether the cluster has client TLS
+  ansible.builtin.find:
+    paths: /etc/default
+    patterns: kvshim
+    contains: KVSHIM_CLIENT_TLS=["']?true
+  delegate_to: "{{ inventory_hostname if kvshim_data.files | selectattr('path', 'search', 'raft.db$') else kvshim_contact }}"
+  register: kvshim_tls_settings
+  when: kvshim_has_client_tls is undefined
+
+- name: Choose the default of kvshim_client_url
+  ansible.builtin.set_fact:
+    kvshim_has_client_tls: "{{ kvshim_tls_settings.matched > 0 and 'KVSHIM_CLIENT_TLS' not in kvshim_settings }}"
+  when: kvshim_has_client_tls is undefined
+
 - name: Create the unit's drop-in directory
   ansible.builtin.file:
     path: /etc/systemd/system/kvshim.service.d

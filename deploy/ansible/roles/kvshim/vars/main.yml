@@ -31,4 +31,9 @@ kvshim_bears_restart: >-
   and (kvshim_quorum.failures_tolerated > 0 or kvshim_quorum.voters == 1) }}
 kvshim_quorum: "{{ (kvshim_status.stdout | from_json).quorum }}"
 
-kvshim_endpoints: "{{ groups.kvshim | map('extract', hostvars, 'kvshim_client_url') }}"
+# With the default kvshim_client_url and TLS, a member's host is its only client.
+kvshim_is_own_client: >-
+  {{ 'kvshim_client_url' not in hostvars[inventory_hostname] and kvshim_client_url == 'https://127.0.0.1:2379' }}
+
+kvshim_endpoints: >-
+  {{ [kvshim_client_url] if kvshim_is_own_client else groups.kvshim | map('extract', hostvars, 'kvshim_client_url') }}
