@@ -226,6 +226,7 @@ def _front(
             parts.context.logger,
             hits=parts.context.limit_hits,
             buffer_bytes_max=config.max_buffer_bytes,
+            txn_ops_max=config.max_txn_ops,
         )
     by_name, auth = config.client_tls.client_cert_auth, parts.auth.registry
     site = Site(

@@ -42,7 +42,7 @@ from kvshim.limits import LimitHits
 from kvshim.logs import LogEvent, Logger
 from kvshim.metrics.calls import CallMetrics, MethodMetrics
 from kvshim.serving.gateway.calls import GatewayCall, GatewayStream
-from kvshim.serving.gateway.mapping import compact, parse, to_json
+from kvshim.serving.gateway.mapping import compact, parse, refuse_long_txn, to_json
 from kvshim.serving.gateway.routes import method_at
 from kvshim.serving.gateway.values import NotJson, ValueReader
 from kvshim.serving.transport.codec import CLIENT_API_VERSION, decode, encode, kind_of, unknown_path
@@ -116,7 +116,9 @@ class Gateway:
         *,
         hits: LimitHits,
         buffer_bytes_max: int,
+        txn_ops_max: int,
     ) -> None:
+        self._txn_ops_max = txn_ops_max
         self._response_bytes_max = buffer_bytes_max // JSON_MEMORY_FACTOR
         self._hits = hits
         self._methods = {method.path: method for method in methods}
@@ -242,6 +244,8 @@ class Gateway:
     async def _request(self, exchange: Exchange, method: Method) -> tuple[AnyRequest, int]:
         """The request as the handler takes it, and its length as a message."""
         body = await read_body(exchange, self._body_bytes_max, BODY_SECONDS_MAX)
+        if method.path == "/etcdserverpb.KV/Txn":
+            await _converted(len(body), partial(refuse_long_txn, body, self._txn_ops_max))
         data = await _converted(len(body), lambda: parse(method.request, body).SerializeToString())
         return decode(reader_of(method), data, self._message_bytes_max), len(data)
 

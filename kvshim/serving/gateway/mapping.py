@@ -11,12 +11,14 @@ from __future__ import annotations
 import base64
 import binascii
 import json
+import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
+from kvshim.base.errors import TooManyOps
 from kvshim.base.lazy import LazyModule
 from kvshim.serving.gateway.values import NotJson
 
@@ -27,6 +29,29 @@ else:
 
 DEPTH_MAX = 100
 """Of nested messages, above all transactions in transactions."""
+
+_TOKEN = re.compile(rb'"[^"]*"|(?P<begin>\[)|(?P<end>\])|(?<=[\[,])\s*(?P<item>\{)')
+
+
+def refuse_long_txn(data: bytes, ops_max: int) -> None:
+    """Raise `TooManyOps` for a Txn that validation would refuse for that, without building it.
+
+    Its only lists are those of compares and operations. Each counts with the lists around it.
+    """
+    count = 0
+    outer_counts: list[int] = []
+    for token in _TOKEN.finditer(data.replace(b"\\\\", b"").replace(b'\\"', b"")):
+        match token.lastgroup:
+            case "item":
+                count += 1
+                if count > ops_max:
+                    raise TooManyOps
+            case "begin" if len(outer_counts) < DEPTH_MAX:
+                outer_counts.append(count)
+            case "end" if outer_counts:
+                count = outer_counts.pop()
+            case "begin" | "end":
+                return  # `parse` says what is wrong
 
 
 def parse(kind: type[Message], data: bytes) -> Message:

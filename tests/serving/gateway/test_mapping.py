@@ -6,8 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvshim.base.errors import TooManyOps
 from kvshim.pb.etcd import rpc_pb2
-from kvshim.serving.gateway.mapping import parse, to_json
+from kvshim.serving.gateway.mapping import parse, refuse_long_txn, to_json
 from kvshim.serving.gateway.values import NotJson, ValueReader
 
 RANGE = rpc_pb2.RangeRequest
@@ -91,3 +92,26 @@ def test_value_reader_refuses_an_object_without_end():
     assert reader.read(b'{"a":"' + b"b" * 90) == []
     with pytest.raises(NotJson):
         reader.read(b"b" * 10)
+
+
+def txn(*widths: int) -> dict:
+    """A Txn with this many operations on each level. The last one of each holds the next level."""
+    puts = [{"request_put": {"key": "YQ=="}}] * widths[0]
+    return {"success": puts if len(widths) == 1 else [*puts[1:], {"request_txn": txn(*widths[1:])}]}
+
+
+@pytest.mark.parametrize("indent", [None, 1])
+@pytest.mark.parametrize("widths", [(8,), (4, 4), (1, 1, 6)])
+def test_operations_are_counted_as_validation_counts_them(widths, indent):
+    fitting = txn(*widths) | {"failure": txn(*widths)["success"], "compare": [{}] * widths[0]}
+    refuse_long_txn(json.dumps(fitting, indent=indent).encode(), 8)
+    with pytest.raises(TooManyOps):
+        refuse_long_txn(json.dumps(txn(*widths), indent=indent).encode(), 7)
+
+
+@pytest.mark.parametrize("text", ["[{},{}]", '"[{},{}]', "\\", '\\",{},{}'])
+def test_brackets_in_strings_are_not_operations(text):
+    data = json.dumps({"a": text, "success": [{"b": text}], "c": text}).encode()
+    refuse_long_txn(data, 1)
+    with pytest.raises(TooManyOps):
+        refuse_long_txn(data, 0)

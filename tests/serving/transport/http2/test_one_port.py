@@ -58,6 +58,7 @@ async def served(
     handlers, log, metrics = Handlers(), LogBook(), Metrics(MetricsLevel.BASIC).calls
     methods = [
         Unary(RANGE, rpc_pb2.RangeRequest, handlers.range),
+        Unary("/etcdserverpb.KV/Txn", rpc_pb2.TxnRequest, handlers.range),
         Bidi(WATCH, rpc_pb2.WatchRequest, handlers.watch),
     ]
     options, inflight = ServerOptions(listen_urls=(LOCAL,), request_bytes_max=10_000), InFlight()
@@ -71,6 +72,7 @@ async def served(
         log,
         hits=hits,
         buffer_bytes_max=1 << 20,
+        txn_ops_max=128,
     )
     front = ClientFront(Site(pages, gateway, ("*",), hosts), inflight, None, log, hits)
     server = Http2Server(methods, options, metrics, log, limits, http=front)
@@ -238,3 +240,12 @@ async def test_a_head_request_to_the_gateway_gets_a_status_without_a_body():
         answer = await response_to(port, head)
         assert answer.startswith(b"HTTP/1.1 501 ")
         assert answer.endswith(b"\r\n\r\n")
+
+
+async def test_txn_with_too_many_operations_is_refused_before_it_is_converted(monkeypatch):
+    monkeypatch.delattr("kvshim.serving.gateway.gateway.parse")
+    body = json.dumps({"success": [{}] * 129}).encode()
+    async with served() as (port, _):
+        answer = await response_to(port, post("/v3/kv/txn", body), until=b"}")
+    assert answer.startswith(b"HTTP/1.1 400 ")
+    assert answer.endswith(b'{"code":3,"message":"etcdserver: too many operations in txn request"}')
