@@ -15,7 +15,7 @@ from typing import Final
 
 from pglog.connection_string import setting, uses_service
 from raft.hung_work import HungWork, hung_work
-from raft.paths import is_file
+from raft.paths import is_file, read_settings
 
 _TLS_FILES: Final = ("sslrootcert", "sslcert", "sslkey", "sslcrl")
 
@@ -57,4 +57,4 @@ def _read(file: Path, hung: HungWork) -> None:
     with suppress(OSError):
         hung.follow_links()
         if is_file(file):  # a pipe can be read only once
-            file.read_bytes()
+            read_settings(file)

@@ -6,10 +6,10 @@ import codecs
 from pathlib import Path
 from typing import Final
 
+from raft.paths import read_settings
+
 PARAMETER: Final = "kvshim_url_file"
 """As the last parameter of a URL, it names a file that has the current user and password."""
-
-BYTES_MAX: Final = 1 << 16
 
 _QUOTES: Final = ('""', "''", "\u201c\u201d", "\u2018\u2019")
 
@@ -19,8 +19,7 @@ def read_url(path: Path) -> str:
 
     Raises `OSError`, and `ValueError` with a reason that never quotes the content.
     """
-    with path.open("rb") as file:
-        data = file.read(BYTES_MAX)
+    data = read_settings(path)
     is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
         text = data.decode("utf-16" if is_utf16 else "utf-8-sig")

@@ -1,4 +1,4 @@
-"""Tests for files that tell a missing one from one that cannot be reached. Any thread.
+"""Tests that tell a missing file from an unreachable one, and the reader of settings. Any thread.
 
 Since Python 3.14, `Path.exists` and its relatives return False after any error, so a failing disk
 or a forbidden directory would look empty. These functions raise `OSError` then, on every Python.
@@ -12,6 +12,21 @@ from pathlib import Path
 from typing import Final
 
 _MISSING: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+
+SETTINGS_BYTES_MAX: Final = 16 << 20
+
+
+def read_settings(path: Path) -> bytes:
+    """The whole of a file or pipe of settings, keys, certificates or tokens.
+
+    Raises `OSError`, with EFBIG if it is too large to be one, as a database or /dev/zero is.
+    """
+    with path.open("rb") as file:
+        data = file.read(SETTINGS_BYTES_MAX + 1)
+    if len(data) > SETTINGS_BYTES_MAX:
+        reason = "it is larger than 16 MiB, the limit for settings, keys and tokens"
+        raise OSError(errno.EFBIG, reason, str(path))
+    return data
 
 
 def exists(path: Path) -> bool:

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key, l
 from kvshim.auth.state import CallerIdentity
 from kvshim.base.errors import InvalidAuthToken, StartupError, VerifyOnly, os_errors_as
 from kvshim.config import SignedTokenConfig
+from raft.paths import read_settings
 
 _Private: TypeAlias = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
 _Public: TypeAlias = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
@@ -111,7 +112,7 @@ def _read(path: Path | None) -> bytes:
     if path is None:
         return b""
     with os_errors_as(StartupError, f"--auth-token: cannot read {path}"):
-        return path.read_bytes()
+        return read_settings(path)
 
 
 def _private_key(pem: bytes, config: SignedTokenConfig) -> _Private:

@@ -47,7 +47,7 @@ from kvshim.config.values import parse_strings
 from kvshim.host import service_settings, service_state
 from kvshim.store.backend.datadir import DataDir, InUse, require_mounted, unrelated_files
 from kvshim.store.backend.member_file import Began, read_member
-from raft.paths import exists, is_dir
+from raft.paths import exists, is_dir, read_settings
 
 SYNTAX: Final = Syntax(
     "[flags]",
@@ -373,7 +373,7 @@ def _save_settings(texts: Mapping[str, str], others: Mapping[str, str] | None = 
     """Write settings, named like their flags, to the service's variables."""
     variables = {env_name(BY_NAME[name]): text for name, text in texts.items()}
     variables |= others or {}
-    before = VARIABLES.read_bytes() if exists(VARIABLES) else b""
+    before = read_settings(VARIABLES) if exists(VARIABLES) else b""
     systemd.write(VARIABLES, with_variables(variables_text(before), variables), mode=0o600)
 
 

@@ -19,7 +19,7 @@ from kvshim.cli.systemd import URL_COPIES, ServiceError
 from kvshim.config.build_notify import url_file
 from kvshim.config.load import unchecked_settings
 from kvshim.notifications.delivery import Recipients
-from raft.paths import is_file
+from raft.paths import is_file, read_settings
 
 
 def unusable_url_files(texts: Mapping[str, str]) -> list[str]:
@@ -49,7 +49,7 @@ def share_url_files(
                 f"the service cannot access {path}: move it to {copy}, and change {name} in"
                 f" {config_file}"
             )
-        write_atomically(copy, path.read_bytes())
+        write_atomically(copy, read_settings(path))
         shutil.chown(copy, group=group)
         copy.chmod(0o640)
         say(f"The service cannot access {path}, so it uses a copy: {copy}", file=sys.stderr)

@@ -18,6 +18,7 @@ from kvshim.config.environment import CONFIG_FILE_VARIABLE
 from kvshim.config.errors import ConfigError
 from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.normalize import normalize_variable, resolve_data_dir
+from raft.paths import read_settings
 
 VARIABLES: Final = Path("/etc/default/kvshim")
 
@@ -48,7 +49,7 @@ def is_service_backup_dir(url: str) -> bool:
 def service_variables() -> dict[str, str]:
     """The service's variables; empty without a service, or if the file cannot be read."""
     try:
-        return variables_in(variables_text(VARIABLES.read_bytes()))
+        return variables_in(variables_text(read_settings(VARIABLES)))
     except OSError:
         return {}
 

@@ -9,10 +9,13 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cache
+from itertools import chain
 from typing import TYPE_CHECKING, Final, TypeAlias, cast
 
 from kvshim.base.lazy import LazyModule
 from kvshim.config.decoding import decoded
+from raft.paths import SETTINGS_BYTES_MAX
 
 if TYPE_CHECKING:
     import yaml
@@ -52,6 +55,7 @@ def read_yaml(data: bytes, meaning: Meaning = lambda _, value: value) -> Value:
         )(text)
         try:
             node = _only_document(loader)
+            refuse_expansion(node)
             return None if node is None else _value(loader, node, "", meaning)
         finally:
             loader.dispose()
@@ -61,6 +65,20 @@ def read_yaml(data: bytes, meaning: Meaning = lambda _, value: value) -> Value:
         raise ValueError(f"it contains the non-printable character {error.character:#x}") from None
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
+
+
+def refuse_expansion(document: yaml.Node | None) -> None:
+    """Raise ValueError if a few lines of aliases stand for more than a file may hold."""
+
+    @cache
+    def size(node: yaml.Node) -> int:
+        if isinstance(node, yaml.ScalarNode):
+            return 1 + len(node.value)
+        is_mapping = isinstance(node, yaml.MappingNode)
+        return 1 + sum(map(size, chain.from_iterable(node.value) if is_mapping else node.value))
+
+    if document is not None and size(document) > SETTINGS_BYTES_MAX:
+        raise ValueError("its aliases expand to more than 16 MiB")
 
 
 def _problem(error: yaml.MarkedYAMLError, text: str) -> str:

@@ -8,11 +8,13 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator, Sequence
+from io import BytesIO, TextIOWrapper
 from pathlib import Path
 from typing import NamedTuple
 
 from kvshim.config.yaml_text import Scalar, Value, read_yaml
 from kvshim.host.distribution import DistributionError
+from raft.paths import read_settings
 
 
 class SettingInFile(NamedTuple):
@@ -22,7 +24,7 @@ class SettingInFile(NamedTuple):
 
 def read_text(path: Path) -> str:
     try:
-        return path.read_text(errors="replace")
+        return TextIOWrapper(BytesIO(read_settings(path)), "utf-8", "replace").read()
     except OSError as error:
         raise DistributionError(f"cannot read {path}: {error.strerror or error}") from None
 

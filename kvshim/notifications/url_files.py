@@ -12,8 +12,10 @@ from typing import Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.config.decoding import decoded
+from raft.paths import read_settings
 
-_FILE_BYTES_MAX: Final = 64 * 1024
+_URLS_MAX: Final = 1000
+"""More lines are another kind of file, and each would become an error of its own."""
 _COMMENT: Final = re.compile(r"^\s*[#;].*|\s#.*")
 _INVISIBLE: Final = re.compile("[\ufeff\u200b\x1a]")
 _QUOTES: Final = "\"'“”‘’<>"
@@ -25,11 +27,11 @@ class UrlFileError(KvshimError):
 
 def read_urls(path: Path) -> dict[str, int]:
     """Each URL and the number of its line. The worker checks them. Raises `UrlFileError`."""
+    wrong_kind = f"{path} is not a text file with one URL on each line"
     try:
-        found = path.stat()
-        if not stat.S_ISREG(found.st_mode) or found.st_size > _FILE_BYTES_MAX:
-            raise UrlFileError(f"{path} is not a text file with one URL on each line")
-        text = decoded(path.read_bytes())
+        if not stat.S_ISREG(path.stat().st_mode):  # it is read again for each message
+            raise UrlFileError(wrong_kind)
+        text = decoded(read_settings(path))
     except PermissionError:
         raise UrlFileError(
             f"cannot read {path}: Permission denied (kvshim install-service lets the service"
@@ -43,6 +45,8 @@ def read_urls(path: Path) -> dict[str, int]:
     for number, line in enumerate(_INVISIBLE.sub("", text).splitlines(), 1):
         if url := _COMMENT.sub("", line).strip().strip(_QUOTES):
             urls.setdefault(url, number)
+        if len(urls) > _URLS_MAX:
+            raise UrlFileError(wrong_kind)
     if not urls:
         raise UrlFileError(f"{path} contains no URL")
     return urls

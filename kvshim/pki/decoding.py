@@ -22,6 +22,7 @@ from kvshim.base.errors import os_errors_as
 from kvshim.pki.certificates import PkiError, Validity, alternative_names
 from kvshim.pki.crypto import x509
 from raft.aio import python_version
+from raft.paths import read_settings
 
 _DESCRIPTORS: Final = "/proc/self/fd" if sys.platform == "linux" else "/dev/fd"
 _REMEMBERED_MAX: Final = 128
@@ -82,7 +83,7 @@ class DecodedCertificate:
 
 def decode_file(file: Path) -> DecodedCertificate:
     """The first certificate of a PEM file. Raises `PkiError`, `OSError`."""
-    return _decode_text(file.read_bytes(), "it contains no readable certificate")
+    return _decode_text(read_settings(file), "it contains no readable certificate")
 
 
 def decode(der: bytes) -> DecodedCertificate:

@@ -42,7 +42,7 @@ from kvshim.pki.client_ca import ClientAuthority
 from kvshim.pki.clock import is_set
 from kvshim.pki.decoding import DecodedCertificate, decode_file, is_ca
 from kvshim.pki.operations import KeyAndCertificate
-from raft.paths import exists, is_file
+from raft.paths import exists, is_file, read_settings
 
 _T = TypeVar("_T")
 
@@ -306,7 +306,7 @@ def certificates_in(path: Path) -> list[bytes]:
 
 def _read(path: Path) -> bytes:
     try:
-        return path.read_bytes()
+        return read_settings(path)
     except OSError as error:
         raise _unreadable(path, error) from None
 

@@ -13,6 +13,7 @@ from kvshim.base.errors import StartupError, os_errors_as
 from kvshim.pki.chains import pem_blocks, readable_certificates, trusted_signers
 from kvshim.pki.crypto import x509
 from kvshim.pki.decoding import decode_pem
+from raft.paths import read_settings
 
 _RANDOM_SERIAL_MIN: Final = 1 << 48
 """Smaller serial numbers may come from a counter, so two CAs can issue the same one."""
@@ -24,7 +25,7 @@ class Revocations:
     def __init__(self, path: Path) -> None:
         """Raises `StartupError`."""
         with os_errors_as(StartupError, f"cannot read the revocation list {path}"):
-            data = path.read_bytes()
+            data = read_settings(path)
         try:
             self._lists = [
                 (each.issuer, frozenset(entry.serial_number for entry in each))
@@ -53,7 +54,7 @@ class Revocations:
 def holds_lists(path: Path) -> bool:
     """Is the file a whole list, or several? Quicker than `Revocations`, which reads each entry."""
     try:
-        return bool(_lists_in(path.read_bytes()))
+        return bool(_lists_in(read_settings(path)))
     except (OSError, ValueError, x509.InvalidVersion):
         return False
 

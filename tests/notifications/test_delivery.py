@@ -210,7 +210,7 @@ def test_damaged_stores_are_one_problem_with_one_repair():
 
 def test_unreadable_file_names_the_command_that_shares_it(receiver):
     with (
-        patch.object(Path, "read_bytes", side_effect=PermissionError),
+        patch.object(Path, "open", side_effect=PermissionError),
         pytest.raises(UrlFileError, match="install-service"),
     ):
         read_urls(receiver.notify_file)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import errno
 import os
-from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import cached_property
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from obstore.store import ObjectStore as _Store
 from obstore.store import from_url
 
+from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.destination.object_settings import (
     CLOUDS,
     client_of,
@@ -22,7 +23,7 @@ from kvshim.backup.destination.object_settings import (
     tidy,
 )
 from kvshim.config.backup_url import CLOUD_FILES
-from raft.paths import is_dir
+from raft.paths import is_dir, read_settings
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig, RetryConfig
@@ -68,9 +69,13 @@ def _read_client_files(url: str) -> None:
     if url.startswith("gs:") and not has_identity(os.environ, CLOUDS["gs"]):
         paths.append(Path(os.path.expanduser(_GCLOUD_LOGIN)))
     for path in paths:
-        with suppress(OSError):
-            for file in filter(os.path.isfile, path.iterdir() if is_dir(path) else [path]):
-                file.read_bytes()
+        try:
+            for file in path.iterdir() if is_dir(path) else [path]:
+                if os.path.isfile(file) or file.is_char_device():  # a pipe can be read only once
+                    read_settings(file)
+        except OSError as error:  # the library reports the other errors, if it needs the file
+            if error.errno == errno.EFBIG and not os.path.isdir(path):
+                raise DestinationError(f"cannot read {path}: {error.strerror}") from None
 
 
 class Clients:

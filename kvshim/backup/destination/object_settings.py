@@ -15,6 +15,7 @@ from typing import Final
 from kvshim.backup.destination.destinations import DestinationError, redacted_url
 from kvshim.base.errors import os_errors_as
 from kvshim.config.normalize import normalize_variable
+from raft.paths import read_settings
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +127,7 @@ def client_of(environ: Mapping[str, str], cloud: Cloud) -> dict[str, bool | byte
         options["allow_http"] = True
     if (bundle := environ.get("AWS_CA_BUNDLE")) is not None and cloud.prefix == "AWS_":
         with os_errors_as(DestinationError, f"cannot read AWS_CA_BUNDLE ({shown_value(bundle)})"):
-            options["root_certificate"] = Path(bundle).read_bytes()
+            options["root_certificate"] = read_settings(Path(bundle))
     return options
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, Protocol
@@ -19,6 +20,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.lazy import LazyModule, install_advice
 from kvshim.config.decoding import decoded
 from kvshim.config.normalize import normalize_value
+from raft.paths import read_settings
 
 if TYPE_CHECKING:
     import pyrage
@@ -30,7 +32,8 @@ PUBLIC_PREFIX: Final = "age1"
 PASSPHRASE_CHARACTERS_MIN: Final = 12
 
 _FILE_SECONDS_MAX: Final = 10.0
-_FILE_BYTES_MAX: Final = 64 << 10
+_PASSPHRASE_BYTES: Final = 64 << 10
+"""Existing backups are encrypted with a passphrase that ends this far into its file."""
 _HUMAN_PART: Final = "age-secret-key-"
 _ALPHABET: Final = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 _KEY_CHARACTERS: Final = 58
@@ -182,16 +185,24 @@ def read_keyring(path: Path) -> Keyring:
     backups.
     """
     try:
-        with path.open("rb") as file:
-            text = decoded(file.read(_FILE_BYTES_MAX))
+        text = decoded(data := read_settings(path))
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or error
         raise KeyFileError(f"cannot read the backup key file {path}: {reason}") from None
-    return keyring_of(text, path)
+    return keyring_of(text, path, data)
 
 
-def keyring_of(text: str, path: Path) -> Keyring:
-    """`read_keyring` for the text of that file. Raises `KeyFileError`."""
+def keyring_of(text: str, path: Path, data: bytes = b"") -> Keyring:
+    """`read_keyring` for a file's text, and its `data` if not UTF-8. Raises `KeyFileError`."""
+    whole, data = _keyring(text, path), data or text.encode(errors="surrogateescape")
+    with suppress(ValueError, KeyFileError):
+        if len(data) > _PASSPHRASE_BYTES:
+            start = _keyring(decoded(data[:_PASSPHRASE_BYTES]), path)
+            return Keyring((*start.secrets, *whole.secrets), whole.doubts)
+    return whole
+
+
+def _keyring(text: str, path: Path) -> Keyring:
     stripped = enumerate(map(normalize_value, text.splitlines()), 1)
     lines = {number: line for number, line in stripped if line and not line.startswith("#")}
     secrets = _secrets(path, list(lines.values()))

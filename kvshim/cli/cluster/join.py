@@ -53,7 +53,7 @@ from kvshim.config.url import ANYWHERE, Scheme, Url, parse_urls
 from kvshim.host import service_settings, service_state
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
-from raft.paths import exists
+from raft.paths import exists, read_settings
 
 SYNTAX = Syntax(
     "HOST:PORT[#TOKEN] [options] [flags]",
@@ -262,7 +262,7 @@ def _token_text(options: _JoinOptions) -> str:
         text = options.token
     elif options.token_file:
         try:
-            text = decoded(Path(options.token_file).read_bytes())[:_TOKEN_CHARACTERS_MAX]
+            text = decoded(read_settings(Path(options.token_file)))
         except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or error
             raise CommandUsageError(

@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TypeVar
 
 import click
 
@@ -48,11 +48,9 @@ from kvshim.inspection.source import Moment
 from kvshim.inspection.store_source import StoreSource
 from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.backend.saved_store import is_store
-from raft.paths import exists, is_dir
+from raft.paths import exists, is_dir, read_settings
 
 _Command = TypeVar("_Command", bound=Callable[..., object])
-
-_CONFIG_BYTES_MAX: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -337,8 +335,7 @@ def _encryption(path: Path | None) -> EncryptionConfig | None:
         return None
     refuse_unreadable(path)
     try:
-        with path.open("rb") as file:
-            return EncryptionConfig.parse(file.read(_CONFIG_BYTES_MAX))
+        return EncryptionConfig.parse(read_settings(path))
     except OSError as error:
         raise KvshimError(f"cannot read {path}: {error.strerror or error}") from None
     except BadEncryptionConfig as error:

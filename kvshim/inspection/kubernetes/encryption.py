@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from kvshim.config.yaml_text import refuse_expansion
 from kvshim.inspection.kubernetes import cbor, compression
 from kvshim.inspection.kubernetes.paths import lookup
 
@@ -57,11 +58,14 @@ class EncryptionConfig:
         import yaml
 
         try:
+            refuse_expansion(yaml.compose(text, yaml.BaseLoader))
             document = yaml.load(text, yaml.BaseLoader)  # all strings: a key may be named 007
         except (yaml.YAMLError, RecursionError) as error:
             mark = getattr(error, "problem_mark", None)
             where = f" at line {mark.line + 1}" if mark else ""
             raise BadEncryptionConfig(f"invalid YAML{where}") from None
+        except ValueError as error:
+            raise BadEncryptionConfig(str(error)) from None
         if lookup(document, ("kind",)) != "EncryptionConfiguration":
             raise BadEncryptionConfig(
                 "not an EncryptionConfiguration: "

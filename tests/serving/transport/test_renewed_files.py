@@ -24,7 +24,7 @@ def test_renewed_files_that_were_unreadable_for_a_moment_are_loaded(tmp_path, mo
     authority = Authority(tmp_path)
     renewed = authority.issue("server")
     with monkeypatch.context() as shortage:
-        shortage.setattr("pathlib.Path.read_bytes", Mock(side_effect=OSError(errno.EMFILE, "")))
+        shortage.setattr("pathlib.Path.open", Mock(side_effect=OSError(errno.EMFILE, "")))
         assert current.get() is current.get() is before
 
     assert current.get().certificate == renewed.cert_pem

@@ -90,14 +90,14 @@ def test_an_encrypted_key_is_refused(authority: Authority):
 
 def test_an_unreadable_key_is_named(authority: Authority, monkeypatch: pytest.MonkeyPatch):
     server = authority.issue("server")
-    read_bytes = Path.read_bytes
+    open_file = Path.open
 
-    def read_with_permission(path: Path) -> bytes:
+    def open_with_permission(path: Path, mode: str):
         if path == server.key_file:
             raise PermissionError  # raised here because root may read everything
-        return read_bytes(path)
+        return open_file(path, mode)
 
-    monkeypatch.setattr(Path, "read_bytes", read_with_permission)
+    monkeypatch.setattr(Path, "open", open_with_permission)
     assert sentence(TlsOptions(server.cert_file, server.key_file)) == (
         wording("tls.no_permission", what=wording("tls.key"), path=server.key_file)
     )

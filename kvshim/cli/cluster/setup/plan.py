@@ -29,7 +29,7 @@ from kvshim.config.service_variables import (
 from kvshim.config.settings_version import VERSION_FILE, SettingsVersion
 from kvshim.config.values import parse_duration
 from kvshim.host import service_settings, service_state
-from raft.paths import exists
+from raft.paths import exists, read_settings
 
 
 @dataclass(slots=True, repr=False)
@@ -205,4 +205,4 @@ def _give_to_service(path: Path) -> None:
 def read_text(path: Path) -> str:
     """A file in any common encoding. Raises `KvshimError`."""
     with os_errors_as(KvshimError, f"cannot read {path}"):
-        return variables_text(path.read_bytes())
+        return variables_text(read_settings(path))

@@ -20,6 +20,7 @@ from kvshim.base.types import KeyValue, LeaseID, Revision
 from kvshim.config.url import is_local
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
 from kvshim.serving.transport.client.connect_diagnosis import diagnose
+from raft.paths import read_settings
 
 _M = TypeVar("_M", bound=Message)
 
@@ -235,7 +236,7 @@ def _content(path: Path | None) -> bytes | None:
     if path is None:
         return None
     with os_errors_as(SourceError, f"cannot read {path}"):
-        return path.read_bytes()
+        return read_settings(path)
 
 
 def _class_of(error: grpc.RpcError) -> type[SourceError]:

@@ -24,6 +24,7 @@ from kvshim.pki.decoding import DecodedCertificate, canonical, decode_pem
 from kvshim.pki.revocations import Revocations
 from kvshim.pki.tls_contexts import shown_chain
 from kvshim.serving.transport.tls.options import FileStamp, TlsOptions, file_stamp
+from raft.paths import read_settings
 from raft.reread import Reread
 
 _REMEMBERED_BYTES_MAX = 2 << 20
@@ -138,7 +139,7 @@ def _read_crl(files: Sequence[Path], trusted: bytes) -> _RevocationList:
     stamps = list(map(file_stamp, files))
     for ca_file in files[1:]:
         with suppress(OSError):
-            trusted = b"".join(pem_blocks(ca_file.read_bytes())) or trusted
+            trusted = b"".join(pem_blocks(read_settings(ca_file))) or trusted
     return _RevocationList(stamps, Revocations(files[0]), trusted)
 
 

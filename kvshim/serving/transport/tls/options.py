@@ -23,7 +23,7 @@ from kvshim.config.model import TlsFlags
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import decode_file
 from kvshim.pki.served import Served, ServedCertificates
-from raft.paths import exists
+from raft.paths import exists, read_settings
 from raft.reread import Reread
 
 _MISMATCHES = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
@@ -137,7 +137,7 @@ def _client_ca(options: TlsOptions) -> bytes | None:
 
 def _read(path: Path, what: str) -> bytes:
     try:
-        return path.read_bytes()
+        return read_settings(path)
     except FileNotFoundError:
         raise StartupError(f"the {what} {path} does not exist") from None
     except PermissionError:
