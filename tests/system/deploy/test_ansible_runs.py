@@ -32,11 +32,13 @@ STAND_INS = {
           show) printf 'LoadState=loaded\\nActiveState=%s\\n' "$(cat /run/state || echo inactive)";;
           is-enabled) echo enabled;;
           start|restart) ! grep -q BROKEN /etc/default/kvshim || exit 1
+            grep -q STATE= /etc/default/kvshim || ! test -e /run/backups || exit 0
             touch /var/lib/kvshim/raft.db; echo active > /run/state;;
         esac""",
     "kvshim": """
         case "$1" in
-          status) test -e /run/state && echo '{"can_read": true, "quorum": {"voters": 1,
+          status) test -e /run/state || { echo 'run kvshim serve-anyway'; exit 3; }
+            echo '{"can_read": true, "quorum": {"voters": 1,
             "failures_tolerated": 0},
             "members": [{"name": "a", "role": "voter", "reached": true}]}';;
           add-node) echo 'kvshim join 10.0.0.1:2380#token';;
@@ -172,3 +174,11 @@ def test_run_after_a_failed_first_run_founds_the_cluster(a: Host):
     assert changes(a) == [True]
     assert a.serves() == (["https://127.0.0.1:2379"], True)
     assert "ETCD_INITIAL_CLUSTER_STATE=existing" in a.settings.read_text()
+
+
+def test_first_host_waits_beside_backups_and_the_playbook_shows_its_status(a: Host):
+    (a.root / "run/backups").touch()
+    refused = play(a)
+    assert refused.returncode != 0
+    assert "run kvshim serve-anyway" in refused.stdout
+    assert not list(a.data.iterdir())

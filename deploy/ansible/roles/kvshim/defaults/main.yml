@@ -11,6 +11,7 @@ kvshim_client_url: "{{ 'https' if kvshim_has_client_tls | default(false) else 'h
 kvshim_peer_address: ""
 
 # The backup destination: an existing folder, or s3://BUCKET/PATH. Set the key file to encrypt the backups.
+# A new cluster refuses a bucket without one, unless kvshim_settings has KVSHIM_BACKUP_UNENCRYPTED: true.
 kvshim_backup_to: ""
 kvshim_backup_key_file: ""
 

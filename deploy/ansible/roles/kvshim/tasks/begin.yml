@@ -22,13 +22,19 @@
   ansible.builtin.set_fact:
     kvshim_has_client_tls: "{{ 'KVSHIM_CLIENT_TLS' not in kvshim_settings and 'ETCD_CERT_FILE' not in kvshim_settings }}"
 
+# With the state `new`, a node would not look for the backups of an earlier cluster.
 - name: Write the settings for the first start
   ansible.builtin.include_tasks: settings.yml
   vars:
-    kvshim_cluster_state: new
+    kvshim_cluster_state: ""
 
 - name: Start the first member
   ansible.builtin.systemd_service:
     name: kvshim
     state: started
     daemon_reload: true
+
+- name: Fail with the ways on if it waits beside such backups
+  ansible.builtin.command:
+    argv: [kvshim, status]
+    creates: "{{ kvshim_data_dir }}/raft.db"
