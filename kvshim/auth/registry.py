@@ -23,6 +23,3 @@ class AuthRegistry:
         """Continue with the state of a snapshot."""
         if not self.is_frozen:
             self.state = state
-
-    def caught_up(self) -> None:
-        """This member has applied everything that was committed before it started."""

@@ -486,7 +486,6 @@ async def _confirm_permissions(parts: Components, progress: StartProgress) -> No
             await parts.context.reader.confirmed()
             break
         await asyncio.sleep(CONFIRM_RETRY_SECONDS)
-    parts.auth.registry.caught_up()
     progress.caught_up()
     await run_periodically(parts.auth.confirm_logins, CONFIRM_SECONDS, retry_on=(RequestError,))
 
