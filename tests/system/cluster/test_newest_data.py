@@ -19,6 +19,7 @@ from tests.support.terminal import commands_in, paste_all, placed_commands, rest
 from tests.system.cluster.backup_checks import SECONDS_MAX, kvshim, wait_sender
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
+from tests.system.cluster.outdated import serve_anyway
 
 WRITES = 20
 nightly = pytest.mark.nightly(part="repairs")
@@ -51,6 +52,12 @@ def node(nodes: list[Node]) -> Node:
 
 def start(node: Node) -> None:
     node.start()
+    wait_on_nodes(lambda: count(node, b"any") == 0, node.tail)
+
+
+def start_anyway(node: Node) -> None:
+    node.start()
+    serve_anyway(node)
     wait_on_nodes(lambda: count(node, b"any") == 0, node.tail)
 
 
@@ -166,9 +173,7 @@ def test_empty_member_whose_cluster_is_gone_is_sent_to_the_backups(
 def test_rolled_back_node_repeats_no_revision_and_gets_its_writes_back(node: Node) -> None:
     lost = roll_back(node)
     assert says(recover(node, "--from-this-node", "--yes", code=1), wording("recover.behind"))
-    start(node)
-    if LogEvent.ROLLBACK_UNCHECKED in node.log.read_text():  # a very busy machine
-        wait_problem(node, "backup-shared")
+    start_anyway(node)
     assert write(node, b"new")[0] > lost
 
     problem = wait_problem(node, "backup-shared")
@@ -210,7 +215,7 @@ def test_rollback_is_found_when_the_destination_returns(node: Node, nas: Path) -
 def test_empty_node_beside_its_backups_warns(node: Node, answer: str) -> None:
     write_and_stop(node, b"old")
     shutil.rmtree(node.data)
-    node.flags += ("--initial-cluster-token=another-id",)
+    node.flags += ("--initial-cluster-token=another-id", "--initial-cluster-state=new")
     start(node)
     wait_sender(node.data)
     node.stop_cleanly(SECONDS_MAX)
@@ -233,7 +238,7 @@ def test_empty_node_beside_its_backups_warns(node: Node, answer: str) -> None:
 
 @nightly
 def test_running_neighbour_causes_no_lasting_warning(node: Node, nodes: list[Node]) -> None:
-    start(nodes[1])
+    start_anyway(nodes[1])
     wait_sender(nodes[1].data)
     wait_on_nodes(lambda: not problems(nodes[1], "started-empty"), "it warns", 120)
     assert not problems(node, "started-empty")
@@ -250,6 +255,7 @@ def test_hanging_destination_is_named_and_blocks_nothing(
         monkeypatch.setenv("AWS_ACCESS_KEY_ID", "dummy")
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "dummy-secret")
         monkeypatch.setenv("AWS_REGION", "us-east-1")
+        monkeypatch.setenv("KVSHIM_BACKUP_UNENCRYPTED", "true")
         start(node)
         assert problems(node, "backup-not-compared", "backup-failing")
         write(node, b"key")
@@ -278,7 +284,7 @@ def test_original_is_not_told_to_restore_its_test_copy(node: Node, tmp_path: Pat
     write_and_stop(node, b"late")
     with ExitStack() as running:
         running.callback(lambda: copy.running and copy.kill())
-        start(copy)
+        start_anyway(copy)
         write_and_stop(copy, b"test")
     node.flags += ("--backend-batch-interval=5m",)
     start(node)
@@ -313,7 +319,7 @@ def test_image_from_before_the_joins_is_not_restored_beside_its_cluster(
     wait_sender(two.data, after=time.time())
     shutil.rmtree(one.data)
     image.rename(one.data)
-    start(one)
+    start_anyway(one)
 
     (restore,) = (step for step in advised(one, "backup-shared") if step.loses)
     one.stop_cleanly(SECONDS_MAX)

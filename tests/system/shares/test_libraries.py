@@ -78,6 +78,7 @@ def test_node_serves_and_stops_while_its_token_file_hangs(tmp_path, share, monke
     for name in ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_STS", "AWS_METADATA_ENDPOINT"):
         monkeypatch.setenv(name, f"https://127.0.0.1:{free_ports(1)[0]}")
     monkeypatch.setenv("AWS_ROLE_ARN", "dummy")
+    monkeypatch.setenv("KVSHIM_BACKUP_UNENCRYPTED", "true")
     monkeypatch.setenv("AWS_WEB_IDENTITY_TOKEN_FILE", str(share.path / "token"))
     node = Node(tmp_path, "one", "--backup-to=s3://bucket")
 
