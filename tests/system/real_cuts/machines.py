@@ -36,6 +36,7 @@ from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import PORTS_EACH, Cluster
 from tests.system.cluster.joined_nodes import command
 from tests.system.cluster.member import Member
+from tests.system.real_cuts.boot import in_boot, reboot
 from tests.system.real_cuts.disk import LoopDisk, Writeback
 from tests.system.real_cuts.load import Job, Ledger, Load, usual_chores
 
@@ -67,6 +68,11 @@ class Machine(Member):
         return self.disk.root / "data"
 
     @property
+    def boot_file(self) -> Path:
+        """Its boot id, after the first cut."""
+        return self.directory / "boot_id"
+
+    @property
     def entries(self) -> Path:
         return entries_path(self.data_dir.resolve() / RAFT_NAME)
 
@@ -75,8 +81,9 @@ class Machine(Member):
         if self.peer_flags is not None:
             others = (flag for flag in flags if not flag.startswith(("--initial", "--listen-peer")))
             flags = [*others, *self.peer_flags]
+        boot = in_boot(self.boot_file) if self.boot_file.exists() else ()
         # In a process group of its own, with the process that uploads its backups.
-        return ["setsid", program, *self.subcommand, *flags]
+        return ["setsid", *boot, program, *self.subcommand, *flags]
 
     def signal_kill(self) -> None:
         """Send SIGKILL without waiting: an fsync under way may not end before the cut."""
@@ -228,6 +235,7 @@ class Site(Cluster):
         for disk in disks:
             disk.power_on()
         for machine in machines:
+            reboot(machine.boot_file)
             machine.check_marks()
 
     def power_on(self) -> None:
