@@ -88,6 +88,7 @@ BY_STEP = {
     "database-crash": OUTAGE,
     "copy-boots-first": HISTORIES | OUTAGE | codes("repairing repaired"),  # its log is too short
     "copy-boots-beside": HISTORIES,
+    "mistaken-recover": HISTORIES | TLS,
     "moved-directory": HISTORIES | OUTAGE | BACKUP | FILES,
     "mounted-copy": ABSENT | OUTAGE | BACKUP | FILES | CRASHES,
     "etcdutl-restore": HISTORIES | OUTAGE | BACKUP | codes("file-unusable"),
@@ -99,6 +100,7 @@ BY_HARM = {
     Harm.LOG: DAMAGE,
     Harm.FORGOT: HISTORIES | TLS,
     Harm.ROLLBACK: HISTORIES | DAMAGE,
+    Harm.OUTDATED: codes("not-serving"),
 }
 
 LINGER_SECONDS = 90

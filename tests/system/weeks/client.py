@@ -90,6 +90,13 @@ class Connection(EtcdClient):
             return self._root.call(method, request, response_type, **options)
         return super().call(method, request, response_type, **{"timeout": CALL_SECONDS, **options})
 
+    def answers(self) -> bool:
+        """Does it answer a read from its own store, which no ledger judges?"""
+        with suppress(grpc.RpcError):
+            self.range(b"any", serializable=True)
+            return True
+        return False
+
     def refusal(self, method: str, request: Any) -> str:
         """Make an operator's call, such as `Cluster/MemberAdd`. Returns its error, or ""."""
         try:

@@ -295,11 +295,18 @@ def _check_forgetful(site: Site) -> None:
             is_undisturbed = machine.name not in model.under(*set(Effect) - {Effect.WARNS})
             if is_undisturbed and not site.may_exit_until.get(machine.name):
                 _check_way_back(machine)
-            if model.must_write and model.is_exact and is_undisturbed and not machine.last_exit:
+            must_refuse = model.must_write and model.is_exact and is_undisturbed
+            if must_refuse and not (machine.last_exit or _waits_alone(site, machine)):
                 return f"{machine.name} runs without its log"
         return ""
 
     site.patience.require(Broken.NOT_REFUSED, STATUS_SECONDS, objection)
+
+
+def _waits_alone(site: Site, machine: Machine) -> bool:
+    """Beside backups, it waits if its flags name no member that could refuse it."""
+    listed = "".join(flag for flag in machine.flags if flag.startswith("--initial-cluster="))
+    return site.model.healthy.isdisjoint(re.findall(r"[=,](\w)=", listed)) and machine.is_waiting
 
 
 def _check_way_back(machine: Machine) -> None:

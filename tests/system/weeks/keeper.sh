@@ -6,6 +6,8 @@ set -eu
 folder=$1
 shift
 mount -t tmpfs week "$folder"
+# Each node has a mount namespace for its boot id, and must see what is mounted here later.
+mount --make-shared "$folder"
 unshare --pid --fork --kill-child sh -c 'mount -t proc proc /proc && "$@"; exit' init "$@" &
 trap '' HUP INT TERM
 exec > /dev/null 2>&1

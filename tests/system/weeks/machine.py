@@ -23,8 +23,10 @@ from typing import Any, NamedTuple
 from kvshim.base.advice import STEP_PREFIX
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
+from tests.support.messages import says, wording
 from tests.support.process import Server, inherited_environment
 from tests.support.terminal import terminal
+from tests.system.real_cuts import boot
 from tests.system.real_cuts.disk import LoopDisk
 from tests.system.weeks.network import Link
 
@@ -70,7 +72,9 @@ class Machine(Server):
         self.last_exit: Output | None = None
         """The last that nobody asked for, since `start`."""
         self._is_ending = False
-        self._restart_at, self._log_start = 0.0, 0
+        self._restart_at, self._log_start, self._log_read = 0.0, 0, 0
+        self._boot_file = self.home / "boot_id"
+        self.reboot()
         self._lock = threading.RLock()
         (self.home / "delay").touch()
         (self.home / "clock").write_bytes(bytes(8))
@@ -104,6 +108,10 @@ class Machine(Server):
     def delay_syncs(self, seconds: float) -> None:
         os.truncate(self.home / "delay", int(seconds * 1000))
 
+    def reboot(self) -> None:
+        """Its next process sees another boot id. The caller has ended the last one."""
+        boot.reboot(self._boot_file)
+
     def erase(self) -> None:
         shutil.rmtree(self.data, ignore_errors=True)
 
@@ -129,6 +137,15 @@ class Machine(Server):
     def output(self) -> str:
         """The log of the latest process."""
         return self.log.read_bytes()[self._log_start :].decode(errors="replace")
+
+    def new_lines(self) -> str:
+        """What its processes have logged since the last call."""
+        with suppress(FileNotFoundError), self.log.open("rb") as log:
+            log.seek(self._log_read)
+            lines = b"".join(log.read().rpartition(b"\n")[:2])
+            self._log_read += len(lines)
+            return lines.decode(errors="replace")
+        return ""
 
     def start(self) -> None:
         with self._lock:
@@ -170,7 +187,7 @@ class Machine(Server):
     def _launch(self) -> None:
         self._log_start = self.log.stat().st_size if self.log.exists() else 0
         self._is_ending = False
-        command = [*self.link.enter, *self.program, *self.flags]
+        command = [*self.link.enter, *boot.in_boot(self._boot_file), *self.program, *self.flags]
         if self.is_auto:
             command.append("--initial-cluster-state=auto" + "-join" * (EXISTING in self.flags))
         self.spawn(command, self._environment, process_group=0, cwd=self.home)
@@ -215,6 +232,15 @@ class Machine(Server):
             return {}
         self._record(f"status: {status['quorum']} {status['causes']}")
         return status
+
+    @property
+    def is_waiting(self) -> bool:
+        """Does the node refuse to serve because its data is outdated?"""
+        try:
+            AdminClient(self.data / SOCKET_NAME).call_json("status")
+        except (KvshimError, OSError) as error:
+            return says(error, wording("outdated.waiting"))
+        return False
 
     def _record(self, text: str) -> None:
         with self.log.with_name("commands.log").open("a") as log:

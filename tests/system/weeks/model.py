@@ -37,6 +37,8 @@ class Harm(Enum):
     FORGOT = auto()
     """Its votes are gone, so it must never serve again as the same member."""
     ROLLBACK = auto()
+    OUTDATED = auto()
+    """Beside another harm: backups or peers may prove its data old, and it then waits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,6 +196,11 @@ class Model:
         if Limit.ROLLBACK in self.exceeded or name not in self.members:
             return True
         return name in self.under(Effect.BREAKS) | self.harmed(*Harm) | self.joining | self.leaving
+
+    def may_wait(self, name: str) -> bool:
+        """For the operator, because its data is outdated. No power cut or limit excuses that."""
+        lacks_log = self.harmed(Harm.FORGOT, Harm.LOG) | self.hit_by(frozenset({"unmounted-disk"}))
+        return name not in self.members or name in lacks_log | self.harmed(Harm.OUTDATED)
 
     def limit_of(self, name: str, harm: Harm) -> Limit | None:
         """The limit beyond which this further harm may lose acknowledged writes."""

@@ -15,6 +15,7 @@ from random import Random
 import grpc
 
 from tests.support import clocks
+from tests.support.messages import says, wording
 from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, previous_version
 from tests.support.receiver import Receiver
 from tests.system.weeks import network
@@ -164,14 +165,22 @@ class Site:
         self.limits.add(limit)
 
     def supervise(self) -> None:
-        """Restart services, and judge their exits. On a thread of its own."""
+        """Restart services, and judge their exits and waits. On a thread of its own."""
         for machine in list(self.machines.values()):
+            self._judge_waits(machine)
             if ended := machine.supervise():
                 say(text := f"{machine.name} exits with {ended.code}: {ended.stderr}")
                 is_explained = ended.code == 0 or ended.stderr
                 is_disk_broken = machine.name in self.model.under(Effect.BREAKS)
                 if not (self._may_exit(machine) and (is_explained or is_disk_broken)):
                     self.ledger.violations.append(Violation(Broken.EXIT, text))
+
+    def _judge_waits(self, machine: Machine) -> None:
+        for line in machine.new_lines().splitlines():
+            if line.startswith("kvshim: ") and says(line, wording("outdated.waiting")):
+                say(text := f"{machine.name} says: {line}")
+                if not self.model.may_wait(machine.name):
+                    self.ledger.violations.append(Violation(Broken.WAIT, text, machine.name))
 
     def _may_exit(self, machine: Machine) -> bool:
         is_late = self.patience.fair_seconds < self.may_exit_until.get(machine.name, 0)

@@ -54,6 +54,16 @@ def test_ledger_judges_a_list(listing, revision, floor, broken, kept):
     assert kinds(ledger) == (broken & {Broken.DAMAGED} if kept == 1 else broken)
 
 
+def test_only_a_member_whose_data_can_be_outdated_may_wait():
+    model = Model(members=set("abcde"), voters=set("abcde"), exceeded=set(Limit))
+    model.harms = {"a": {Harm.STORE, Harm.ROLLBACK}, "b": {Harm.OUTDATED}, "c": {Harm.FORGOT}}
+    model.conditions = [
+        Condition("power-cut", "d", Effect.STOPS),
+        Condition("unmounted-disk", "e", Effect.BREAKS),
+    ]
+    assert set(filter(model.may_wait, "abcdef")) == set("bcef")
+
+
 def test_rollback_excuses_neither_writes_of_the_image_nor_those_after_the_healing():
     for is_image_kept in (False, True):
         ledger, old, _ = written_twice()

@@ -36,6 +36,7 @@ class Broken(StrEnum):
     REFUSED = "refused"
     NOT_REFUSED = "not refused"
     EXIT = "wrong exit"
+    WAIT = "wrong wait"
     TRACEBACK = "traceback"
     HARNESS = "error in the test"
 

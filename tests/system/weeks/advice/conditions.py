@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from tests.support.messages import says, wording
 from tests.system.weeks.machine import Machine
 from tests.system.weeks.model import BACKUPS, Harm
 from tests.system.weeks.site import Site
+
+_BACKUPS_LEFT = r"if only the backups of cluster \S+ are left, which end at ([^,]+)"
 
 
 def names_in(text: str) -> list[str]:
@@ -23,6 +25,8 @@ class Situation:
     speaker: Machine
     is_last_resort: bool
     """No other advice, on any machine, was of use."""
+    lines: Sequence[str]
+    """The whole advice."""
 
     def holds(self, condition: str) -> bool:
         """A condition without a row does not hold."""
@@ -59,6 +63,14 @@ class Situation:
     def others_write(self) -> bool:
         others = (machine for machine in self.site.members if machine is not self.speaker)
         return any(machine.status().get("can_write") for machine in others)
+
+    def others_have_data(self) -> bool:
+        return not all(map(self.is_lost, self.site.model.members - {self.speaker.name}))
+
+    def are_last_backups(self, end: str) -> bool:
+        """Of several histories, the operator wants the one that was sent last."""
+        ends = re.findall(_BACKUPS_LEFT, "\n".join(self.lines))
+        return end == max(ends) and self.is_nobody_left()
 
     def had_accident(self) -> bool:
         return bool(self.site.model.harms) or self.site.ledger.allows_loss
@@ -105,6 +117,11 @@ _CONDITIONS: dict[str, Callable[..., object]] = {
     "if its data is lost, and no other member is left": Situation.is_nobody_left,
     "if no other member has the data": Situation.is_nobody_left,
     "if no copy of the data is left anywhere|if you want an empty cluster": Situation.has_no_copy,
+    "if other members still have the data": Situation.others_have_data,
+    "if its cluster runs on other machines": Situation.others_have_data,
+    _BACKUPS_LEFT: Situation.are_last_backups,
+    "if you want this node's older data": lambda s: s.is_last_resort and s.is_nobody_left(),
+    "if you keep the new cluster": Situation.others_have_data,
     "if the other members have a quorum": Situation.others_write,
     "if they have peer flags": lambda s: s.site.by_flags,
     "if no voter continues alone": lambda s: not s.others_write(),

@@ -140,8 +140,7 @@ class Hands:
     def move_aside(self, machine: Machine, step: Instruction) -> None:
         if says(step.text, wording("recover.keep_old_data")):
             self.stop(machine, step)
-        if machine.status():
-            raise Violation(Broken.ADVICE, f"no step has stopped {machine.name} before: {step}")
+        _require_stopped(machine, step)
         self._emptied.append(machine)
         if not step.command:
             machine.move_data_aside()
@@ -154,6 +153,12 @@ class Hands:
 
     def compare(self, machine: Machine, step: Instruction) -> None:
         self._follow(machine, reading.in_comparison(machine.run(step.command).stdout))
+
+    def ask_others(self, machine: Machine, _: Instruction) -> None:
+        for other in self._site.awake:
+            for cause in other.status().get("causes", ()):
+                if other is not machine and not self.has_acted:
+                    self._follow(other, reading.in_cause(cause))
 
     def dry_run(self, machine: Machine, step: Instruction) -> None:
         if refusal := machine.run(step.command).refusal:
@@ -171,7 +176,7 @@ class Hands:
             raise Violation(Broken.ADVICE, f"`{step.command}` fails on {machine.name}: {output}")
         if says(output.stdout, wording("recover.start_as_existing")):
             machine.set_flags(EXISTING)
-        source = BACKUPS if "the backups" in step.text else machine.name
+        source = BACKUPS if re.search("(the|those) backups", step.text) else machine.name
         loss = NamedLoss(step.loses, source, self._held or {})
         self.new, self.has_acted = NewCluster(self._site, machine, loss, output.stdout), True
         self._join_commands = re.findall(r"(?m)^  (kvshim join \S+)", output.stdout)
@@ -192,8 +197,7 @@ class Hands:
     def join(self, machine: Machine, step: Instruction, add_node: str = "") -> None:
         """The join command takes the place of a service that keeps failing, as it does for real."""
         site = self._site
-        if machine.status():
-            raise Violation(Broken.ADVICE, f"no step has stopped {machine.name} before: {step}")
+        _require_stopped(machine, step)
         if self._join_commands:
             command = self._join_commands.pop(0)
             self._insist(lambda: membership.run_join(machine, command))
@@ -280,6 +284,11 @@ class Hands:
         self.has_acted |= not refusal
 
 
+def _require_stopped(machine: Machine, step: Instruction) -> None:
+    if machine.status() or machine.is_waiting:
+        raise Violation(Broken.ADVICE, f"no step has stopped {machine.name} before: {step}")
+
+
 _ACTIONS: dict[str, Callable[[Hands, Machine, Instruction], None]] = {
     "stop the other process|stop the nodes that your clients should not use": Hands.stop_copy,
     r"stop the node\b|keep the node stopped": Hands.stop,
@@ -293,6 +302,8 @@ _ACTIONS: dict[str, Callable[[Hands, Machine, Instruction], None]] = {
     "start all members once with --initial-cluster-state=new": Hands.start_all_empty,
     f"set {EXISTING}": Hands.set_existing,
     ".* aside, and add the machine as a new node": Hands.add_as_new,
+    "add this machine to that cluster again": Hands.add_as_new,
+    "run `kvshim status --all` on one of them": Hands.ask_others,
     "for any other machines, move .* aside, and add it": Hands.add_others,
     "(stop its node, and )?move .* data directory aside$": Hands.move_aside,
     "check what a restore would lose": Hands.dry_run,
@@ -308,6 +319,6 @@ _ACTIONS: dict[str, Callable[[Hands, Machine, Instruction], None]] = {
     "follow docs/(recovery|self-repair).md#a-damaged-value": Hands.give_up_value,
     "kvshim repair --member NAME": Hands.decide,
     "try the same repair on": Hands.repair_others,
-    "kvshim (repair|backup now|backup dismiss|backup prune --cluster)": Hands.attempt,
+    "kvshim (serve-anyway|repair|backup now|backup dismiss|backup prune --cluster)": Hands.attempt,
 }
 """By the beginning of a step's command or text. The first that fits counts."""

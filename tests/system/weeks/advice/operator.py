@@ -38,7 +38,7 @@ def follow_lines(
             raise Violation(Broken.ADVICE, f"it goes in a circle: {lines}")
         try:
             for procedure in reading.procedures(lines):
-                _take(procedure, Situation(site, here, is_last_resort), hands)
+                _take(procedure, Situation(site, here, is_last_resort, lines), hands)
         except Diverted as diverted:
             walk(diverted.machine, diverted.lines)
 

@@ -12,7 +12,7 @@ from tests.support.terminal import PrintedStep, lines_in
 
 EACH = "for each other machine in turn"
 
-_CLAUSE_GOES_ON = r"and |[a-z](?:,| is | are )"
+_CLAUSE_GOES_ON = r"and |which |[a-z](?:,| is | are )"
 _CONDITION = re.compile(
     rf"((?:if [^`]*?, up to entry|if |only if |otherwise|{EACH}).*?), (?!{_CLAUSE_GOES_ON})"
 )

@@ -5,6 +5,7 @@ import pytest
 from kvshim.admin.status_codes import StatusCode
 from kvshim.advice.damage_steps import salvage_with_members, start_empty
 from kvshim.advice.machine import Machine
+from kvshim.advice.node_setup import NodeSetup
 from kvshim.advice.rejoining import JoinMethod, add_others
 from kvshim.base.advice import Step, lines
 from kvshim.base.json_values import to_json
@@ -15,6 +16,8 @@ from kvshim.cluster.operator.newest_data import (
     Origin,
     RecoveryProcedure,
 )
+from kvshim.node.outdated.ways_on import ways_on
+from kvshim.store.backend.member_file import Outdated, WaitNote
 from tests.system.weeks.advice.losses import EVERYTHING, NamedLoss
 from tests.system.weeks.advice.reading import in_cause, procedures
 
@@ -40,6 +43,18 @@ def test_printed_steps_are_read_back():
     assert read == [
         (s.condition, (s.machine or Machine()).name, s.text, s.loses, s.command) for s in steps
     ]
+
+
+@pytest.mark.parametrize("kind", [kind for kind in Outdated if kind])
+def test_ways_to_end_a_wait_are_read_back(kind):
+    proof = WaitNote(kind, backup_to="/share", restorable={"1-2": "2030-01-01T00:00:00Z"})
+    steps = ways_on(proof, HERE, NodeSetup())
+    read = [
+        (", and ".join(each.conditions), step.text, step.loses, step.command)
+        for each in procedures(lines(steps))
+        for step in each.steps
+    ]
+    assert read == [(s.condition, s.text, s.loses, s.command) for s in steps]
 
 
 @pytest.mark.parametrize("count", [1, 2])

@@ -2,21 +2,24 @@
 
 import re
 import shutil
+from contextlib import suppress
 from functools import partial
 
+from kvshim.logs import LogEvent
 from kvshim.store.backend.member_file import Began, read_member
 from tests.support.messages import wording
-from tests.system.weeks import membership
+from tests.system.weeks import membership, waits
 from tests.system.weeks.advice import operator
 from tests.system.weeks.machine import COPY, NEVER_AGAIN
-from tests.system.weeks.model import Effect
+from tests.system.weeks.model import Effect, Harm
 from tests.system.weeks.network import dropping, run
 from tests.system.weeks.setups import Variant
 from tests.system.weeks.steps.harm import (
     take_image,
+    write_witness,
 )
 from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, step
-from tests.system.weeks.verdicts import Broken, Violation
+from tests.system.weeks.verdicts import Broken, Undecided, Violation
 
 SECONDS_MAX = 90
 copies = partial(
@@ -36,10 +39,21 @@ def copy_boots_first(site, machine):
     if not _may_copy(site, machine):
         return
     copy = copy_of(site, machine)
+    is_sole_voter = site.model.voters == {machine.name}
+    is_exposed = (
+        is_sole_voter and site.random.random() < 0.5 and waits.is_backed_up(write_witness(site))
+    )
     machine.crash()
+    logged = _size_of_log(copy)
     copy.start()
+    if is_exposed:
+        _require_wait(site, copy)
     site.patience.require(Broken.STATUS, SECONDS_MAX, lambda: _unmet(site, machine, copy), 1)
-    machine.start()
+    has_waited = LogEvent.WAIT_ENDED.encode() in copy.log.read_bytes()[logged:]
+    if is_sole_voter and site.has_backups and not has_waited:
+        _start_beside_foreign_backups(site, machine)
+    else:
+        machine.start()
     if len(site.members) > 1:
         _require_end(site, machine, "runs beside its copy")
         if not operator.follow(site, [machine]) or copy.running:
@@ -55,7 +69,10 @@ def copy_boots_beside(site, machine):
         return
     copy = copy_of(site, machine)
     _require_refused_join(site, machine, copy)
+    is_exposed = site.model.voters == {machine.name} and waits.is_backed_up(write_witness(site))
     copy.start()
+    if is_exposed:
+        _require_wait(site, copy)
     if len(site.members) > 1:
         _require_end(site, copy, f"runs beside {machine.name}")
     else:
@@ -134,9 +151,41 @@ def copy_of(site, machine):
     return copy
 
 
+def _size_of_log(machine):
+    return machine.log.stat().st_size if machine.log.exists() else 0
+
+
+def _require_wait(site, copy):
+    if waits.can_read_backups(site, copy):
+        with suppress(Undecided):
+            waits.require_wait(site, copy, "a copy beside later backups")
+
+
+def _keep_running(copy):
+    """Its operator ends its wait by mistake, after which the other defences must still hold."""
+    copy.supervise()
+    if copy.is_waiting:
+        waits.serve_anyway(copy)
+
+
+def _start_beside_foreign_backups(site, machine):
+    """The copy has continued the backups, so the real machine may take itself for the copy."""
+    model = site.model
+    model.harms = model.harms | {machine.name: {Harm.OUTDATED}}
+    machine.start()
+
+    def objection():
+        if machine.is_waiting:
+            waits.serve_anyway(machine)
+        return "" if machine.status() or machine.last_exit else f"{machine.name} does not start"
+
+    site.patience.require(Broken.STATUS, SECONDS_MAX, objection)
+    model.harms = {}
+
+
 def _unmet(site, machine, copy):
     """Why the copy has not taken the machine's place yet."""
-    copy.supervise()
+    _keep_running(copy)
     if len(site.members) == 1:
         return copy.run("kvshim backup now").refusal
     other = next(member for member in site.members if member is not machine)
@@ -148,7 +197,7 @@ def _unmet(site, machine, copy):
 def _require_end(site, machine, otherwise):
     def objection():
         if machine is site.copy:
-            machine.supervise()
+            _keep_running(machine)
         ended = machine.last_exit
         return "" if ended and ended.code == NEVER_AGAIN else f"{machine.name} {otherwise}: {ended}"
 
@@ -164,8 +213,9 @@ def _settle(site, machine, copy):
     """The copy of a single node meets it only in the backups, whose warning must end the copy."""
 
     def objection():
-        copy.supervise()
-        operator.follow(site, [machine])
+        _keep_running(copy)
+        if machine is not copy or copy.status():  # the advice of a wait would end it too early
+            operator.follow(site, [machine])
         return f"{machine.name} has not advised to stop the copy" if copy.is_enabled else ""
 
     _require_writes(site)

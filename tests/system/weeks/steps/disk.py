@@ -6,10 +6,11 @@ import time
 from contextlib import contextmanager
 
 from tests.support.waiting import repeating
-from tests.system.weeks.model import Effect
+from tests.system.weeks import waits
+from tests.system.weeks.model import Effect, Harm
 from tests.system.weeks.network import run
 from tests.system.weeks.site import say
-from tests.system.weeks.steps.harm import begins_empty, emptying, is_last_founder
+from tests.system.weeks.steps.harm import begins_empty, emptying, is_last_founder, requiring_wait
 from tests.system.weeks.steps.step import DISK, EXITS, FILES, PROCESS, not_auto, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
@@ -54,6 +55,7 @@ def read_only_disk(site, machine):
     yield
     machine.crash()
     machine.disk.power_on()
+    machine.reboot()
     machine.start()
 
 
@@ -66,6 +68,7 @@ def dropped_disk(site, machine):
     yield
     machine.crash()
     machine.disk.power_on()
+    machine.reboot()
     machine.start()
 
 
@@ -78,9 +81,13 @@ hides_files = step(Effect.BREAKS, PROCESS, DISK, needs=(EXITS,), seconds=4, alar
 def unmounted_disk(site, machine):
     if is_last_founder(site, machine):
         return
-    with (
-        _begun_empty(site, machine) if begins_empty(site, machine) else _hidden(site, machine, "*")
-    ):
+    if not begins_empty(site, machine):
+        unmounted = _hidden(site, machine, "*")
+    elif waits.can_read_backups(site, machine, "unmounted-disk"):
+        unmounted = _waiting_empty(site, machine)
+    else:
+        unmounted = _begun_empty(site, machine)
+    with unmounted:
         yield
 
 
@@ -93,6 +100,20 @@ def mislaid_log(site, machine):
 
 
 @contextmanager
+def _waiting_empty(site, machine):
+    """Its backups keep it from beginning a cluster, so no write may be lost."""
+    with requiring_wait(site, machine):
+        machine.crash()
+        disk = machine.move_data_aside()
+        machine.start()
+    yield
+    if site.clients[machine.name].etcd.answers():
+        raise Violation(Broken.NOT_REFUSED, f"{machine.name} has stopped waiting for its disk")
+    _mount_again(site, machine, disk)
+    machine.start()
+
+
+@contextmanager
 def _begun_empty(site, machine):
     """Nobody has named the flag that prevents this. The disk then covers the new cluster."""
     model, name = site.model, machine.name
@@ -100,19 +121,23 @@ def _begun_empty(site, machine):
     with emptying(site, machine):
         disk = machine.move_data_aside()
     yield
-    if site.random.random() < 0.5 and machine.status():
+    _mount_again(site, machine, disk)
+    model.harms[name] = {Harm.ROLLBACK, *harms}
+    if not was_emptied:
+        site.emptied.discard(name)
+    if model.witness and not harms:
+        model.witness.holders.add(name)
+    machine.start()
+
+
+def _mount_again(site, machine, disk):
+    if site.random.random() < 0.5 and (machine.status() or machine.is_waiting):
         _cover_running_node(site, machine, disk)
     else:
         machine.crash()
         machine.erase()
         disk.rename(machine.data)
     run("sync", "--file-system", machine.disk.root)
-    model.harms[name] |= harms
-    if not was_emptied:
-        site.emptied.discard(name)
-    if model.witness and not harms:
-        model.witness.holders.add(name)
-    machine.start()
 
 
 def _cover_running_node(site, machine, disk):

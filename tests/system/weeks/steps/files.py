@@ -8,7 +8,7 @@ from kvshim.logs import LogEvent
 from kvshim.recovery.repairs.set_aside import copies_in
 from kvshim.store.mvcc.offline import opened_store
 from raft.storage.log_storage import LogStorage
-from tests.system.weeks import membership
+from tests.system.weeks import membership, waits
 from tests.system.weeks.model import Effect, Harm
 from tests.system.weeks.network import run
 from tests.system.weeks.site import say
@@ -19,6 +19,7 @@ from tests.system.weeks.steps.harm import (
     harming,
     is_last_founder,
     rarely,
+    requiring_wait,
 )
 from tests.system.weeks.steps.step import FILES, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
@@ -56,6 +57,12 @@ def lost_disk(site, machine):
         return
     model, old_id = site.model, site.ids.get(machine.name)
     forgetting = harming(site, machine, Harm.FORGOT, signal.SIGKILL)
+    if begins_empty(site, machine) and waits.can_read_backups(site, machine):
+        with requiring_wait(site, machine), forgetting:
+            machine.erase()
+            site.emptied.discard(machine.name)
+        yield
+        return
     with emptying(site, machine) if begins_empty(site, machine) else forgetting:
         machine.erase()
         if site.is_auto:

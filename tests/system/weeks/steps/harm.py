@@ -5,6 +5,7 @@ import signal
 import time
 from contextlib import contextmanager
 
+from tests.system.weeks import waits
 from tests.system.weeks.machine import EXISTING
 from tests.system.weeks.model import BACKUPS, Effect, Harm, Witness
 from tests.system.weeks.network import run
@@ -40,7 +41,10 @@ def harming(site, machine, harm, how=signal.SIGTERM, image=0):
 
 
 def begins_empty(site, machine):
-    """Would it begin a new cluster on an empty disk? Founders would wait for each other."""
+    """Would it begin a new cluster on an empty disk, unless it sees backups?
+
+    Founders would wait for each other.
+    """
     listed = "".join(flag for flag in machine.flags if flag.startswith("--initial-cluster="))
     return not (EXISTING in machine.flags or "," in listed or Variant.POSTGRES in site.variants)
 
@@ -62,9 +66,24 @@ def emptying(site, machine):
     site.ledger.may_lose(after=0)
     site.ledger.may_lack_users = True
     with harming(site, machine, Harm.ROLLBACK, signal.SIGKILL):
-        site.model.harms[machine.name] = {Harm.ROLLBACK}
+        site.model.harms[machine.name] = {Harm.ROLLBACK, Harm.OUTDATED}
         site.emptied.add(machine.name)
         yield
+
+
+@contextmanager
+def requiring_wait(site, machine):
+    """The block starts a machine that `begins_empty` beside its backups. That excuses nothing.
+
+    Its own requests pause, so that the answer of a node without a CPU leaves the week undecided.
+    """
+    client, ledger = site.clients[machine.name], site.ledger
+    client.stop_writing()
+    may_lack_users, ledger.may_lack_users = ledger.may_lack_users, True
+    yield
+    waits.require_wait(site, machine, "an empty disk beside its backups")
+    ledger.may_lack_users = may_lack_users
+    client.start()
 
 
 def write_witness(site):

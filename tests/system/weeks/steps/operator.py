@@ -4,9 +4,10 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.messages import wording
 from tests.system.weeks import etcd_restore, healing, judge, membership, moved_data
 from tests.system.weeks.machine import NAMES, NEVER_AGAIN
-from tests.system.weeks.model import EVERYONE, NOBODY, Effect
+from tests.system.weeks.model import EVERYONE, NOBODY, Condition, Effect, Harm
 from tests.system.weeks.setups import Variant
 from tests.system.weeks.site import say
+from tests.system.weeks.steps.harm import begins_empty
 from tests.system.weeks.steps.step import DESTINATION, FILES, LINK, only_raft, step
 from tests.system.weeks.verdicts import Broken, Violation
 
@@ -103,7 +104,11 @@ def other_version(site, machine):
     """Upgrade and go back, or the reverse."""
 
     def switch():
+        if begins_empty(site, machine) and machine.name in site.model.harmed(Harm.FORGOT):
+            return  # it may be waiting, where the previous release would begin a cluster
         machine.stop()
+        if machine.name in site.model.harmed(Harm.ROLLBACK):  # that release records no power cut
+            site.model.harms[machine.name] = {Harm.OUTDATED, *site.model.harms[machine.name]}
         if machine.program == site.program:
             site.install_previous_release(machine)
         else:
@@ -141,6 +146,52 @@ def needless_recover(site, machine):
             raise Violation(Broken.NOT_REFUSED, f"{machine.name} has recovered beside a quorum")
         machine.start()
         yield
+
+
+@only_raft
+@step(
+    Effect.WARNS,
+    needs=(*FILES, LINK),
+    hits=EVERYONE,
+    lasts=False,
+    members_min=3,
+    only_with=(Variant.NO_BACKUPS,),
+    weight=0.5,
+)
+def mistaken_recover(site, machine):
+    """One member is recovered by force. The others must not wait, even after a power cut."""
+    model = site.model
+    if not (_may_change(site) and model.healthy == model.members == model.voters):
+        return
+    if len(model.voters) < 3:
+        return
+    others, before = site.named(model.members - {machine.name}), model.conditions
+    model.conditions = [*before, Condition("stop", machine.name, Effect.STOPS)]
+    site.clients[machine.name].stop()
+    machine.stop()
+    judge.require_survivor(site)
+    line = "kvshim recover --from-this-node --yes --accept-data-loss"
+    site.patience.require(
+        Broken.REFUSED, membership.CHANGE_SECONDS, lambda: machine.run(line).refusal
+    )
+    machine.start()
+
+    def objection():
+        unaware = [other.name for other in others if "'recovered'" not in str(other.status())]
+        return f"{unaware} do not report the recovery of {machine.name}" if unaware else ""
+
+    site.patience.require(Broken.STATUS, judge.STATUS_SECONDS, objection, 1)
+    for other in others:
+        other.crash()
+        other.reboot()
+    for other in others:
+        other.start()
+    judge.check(site)
+    machine.stop()
+    machine.move_data_aside()
+    membership.admit(site, machine)
+    model.conditions = before
+    yield
 
 
 @step(

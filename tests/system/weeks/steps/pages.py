@@ -1,6 +1,8 @@
 """Bits and pages that change in the store or the log."""
 
+import itertools
 import re
+import signal
 import struct
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -10,8 +12,8 @@ import grpc
 
 from kvshim.store.backend.repairs import recorded_repairs
 from tests.support.page_damage import PAGE_BYTES, damaged_pages, overwrite, page_roles
-from tests.system.weeks import healing
-from tests.system.weeks.client import KEPT
+from tests.system.weeks import healing, waits
+from tests.system.weeks.client import KEPT, PREFIX, listing_of
 from tests.system.weeks.model import EVERYONE, Effect, Harm
 from tests.system.weeks.site import say
 from tests.system.weeks.steps.harm import (
@@ -24,6 +26,9 @@ from tests.system.weeks.steps.step import FILES, only_raft, step
 from tests.system.weeks.verdicts import Broken, Limit, Violation
 
 VALUE = re.compile(rb"value-\d{6}-[0-9a-f]{120}")
+SMALL_BYTES = 4 << 20
+CHECK_STARVED_SECONDS = 4
+"""Clients wait only 5 s for the check after a power cut, however little CPU it gets."""
 
 
 @at_once
@@ -117,9 +122,10 @@ def flipped_log_bit(site, machine):
 
 @at_its_end
 def stale_page(site, machine):
-    """The disk loses the writes to one page of the store."""
+    """The disk loses the writes to one page of the store, silently or at a power cut."""
     if not _store(machine):
         return
+    is_power_cut = site.random.random() < 0.5
     machine.stop()
     path = _store(machine)
     old = path.read_bytes()
@@ -128,7 +134,12 @@ def stale_page(site, machine):
     if not path.exists() or machine.name not in site.ids:
         return
     site.write_anywhere()
-    with harming(site, machine, Harm.STORE):
+    is_power_cut = is_power_cut and _has_checkpointed(site, machine)
+    must_notice = is_power_cut and _has_source(site, machine)
+    with harming(site, machine, Harm.STORE, signal.SIGKILL if is_power_cut else signal.SIGTERM):
+        if is_power_cut:
+            say("  the power is cut")
+            machine.reboot()
         new, size = bytearray(path.read_bytes()), int.from_bytes(old[16:18])
         pages = [slice(at, at + size) for at in range(0, min(len(old), len(new)), size)]
         if changed := [page for page in pages if old[page] != new[page]]:
@@ -138,6 +149,49 @@ def stale_page(site, machine):
             new[page] = old[page]
             path.write_bytes(new)
             _distrust(site, machine)
+    if must_notice:
+        _require_right_answers(site, machine)
+
+
+def _has_checkpointed(site, machine):
+    """Restart a node, so that its WAL cannot make up for a stale page. False if it is unwell."""
+    if machine.name not in site.model.healthy or not site.model.HOLDS_LOG:
+        return False
+    machine.stop()
+    machine.start()
+    etcd, text = site.clients[machine.name].etcd, f"{machine.name} does not start"
+    with suppress(Violation):  # the other faults may keep it from serving
+        site.patience.require(Broken.STATUS, 15, lambda: "" if etcd.answers() else text, 0.1)
+        return True
+    return False
+
+
+def _has_source(site, machine):
+    """Is the store small, and can it be replaced at once?"""
+    model = site.model
+    is_small = _store(machine).stat().st_size < SMALL_BYTES
+    is_well = model.healthy == model.members and not (model.exceeded or site.ledger.allows_loss)
+    has_source = len(model.members) > 1 or waits.can_read_backups(site, machine)
+    return is_small and is_well and has_source and machine.program == site.program
+
+
+def _require_right_answers(site, machine):
+    """From the first one on, since an API server fills its cache then."""
+    etcd, clock = site.clients[machine.name].etcd, site.patience.workers
+    starved, answers = clock.starved_seconds, itertools.count(1)
+
+    def objection():
+        try:
+            response = etcd.list_prefix(PREFIX, serializable=True)
+        except grpc.RpcError as error:
+            return f"{machine.name} does not answer after the power cut: {error.details()}"
+        keys = site.ledger.outdated(PREFIX, listing_of(response), response.header.revision)
+        if keys and clock.starved_seconds - starved < CHECK_STARVED_SECONDS:
+            text = f"{machine.name} lacks {len(keys)} writes after a power cut: {keys[:3]}"
+            raise Violation(Broken.LOST, text, machine.name)
+        return "" if next(answers) >= 10 else "it has given too few answers"
+
+    site.patience.require(Broken.UNHEALED, healing.SELF_REPAIR_SECONDS, objection, 0.05)
 
 
 def _distrust(site, machine):

@@ -78,3 +78,4 @@ def _cut_power(site, machines):
         machine.disk.cut()
     for machine in machines:
         machine.disk.power_on()
+        machine.reboot()
