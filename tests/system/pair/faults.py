@@ -10,6 +10,7 @@ from enum import StrEnum
 
 from tests.system.cluster.member import Member
 from tests.system.pair.pair import JoinedPair, Pair
+from tests.system.real_cuts.boot import reboot
 from tests.system.real_cuts.disk import LoopDisk, Writeback
 from tests.system.real_cuts.machines import Machine
 
@@ -51,6 +52,7 @@ def cut_power(pair: Pair, choices: random.Random, *machines: Machine) -> None:
     for machine in machines:
         machine.kill()
         machine.disk.power_on()
+        reboot(machine.boot_file)
 
 
 def repair(pair: Pair) -> None:
