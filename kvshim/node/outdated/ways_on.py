@@ -16,12 +16,12 @@ from kvshim.store.backend.member_file import MemberNote, WaitNote, WaitReason, r
 def ways_on(proof: WaitNote, here: Machine, setup: NodeSetup) -> list[Step]:
     """Each way to end the wait. The one that gives up the newer data comes last."""
     rejoin = [here.stop(), here.move_data_aside(), Step("add this machine to that cluster again")]
+    ask = [here.stop(), Step("run `kvshim status --all` on one of them, and follow its steps")]
     match proof.kind:
         case WaitReason.EMPTY:
-            replace_this = "run `kvshim status --all` on one of them, and replace this member"
             return [
                 MOUNT_DISK,
-                *under("if other members still have the data", [here.stop(), Step(replace_this)]),
+                *under("if other members still have the data", ask),
                 *_restores(proof, here, setup, "any writes that the backups lack"),
                 _serve(here, "if you want an empty cluster", "the old cluster's keys and users"),
             ]
@@ -29,9 +29,13 @@ def ways_on(proof: WaitNote, here: Machine, setup: NodeSetup) -> list[Step]:
             put_back = [here.stop(), Step("put that disk back"), here.start()]
             return [
                 *under("if the node's current disk still exists", put_back),
-                *under("if its cluster runs on other machines", [here.stop()]),
+                *under("if its cluster runs on other machines", ask),
                 *_restores(proof, here, setup, "the writes that only this node has"),
-                _serve(here, "if you want this node's older data", "the later writes"),
+                _serve(
+                    here,
+                    "if you want this node's own data",
+                    "the writes that only the backups have",
+                ),
             ]
         case _:
             stop = Step("stop the nodes of the new cluster")

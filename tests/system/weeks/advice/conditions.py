@@ -120,7 +120,7 @@ _CONDITIONS: dict[str, Callable[..., object]] = {
     "if other members still have the data": Situation.others_have_data,
     "if its cluster runs on other machines": Situation.others_have_data,
     _BACKUPS_LEFT: Situation.are_last_backups,
-    "if you want this node's older data": lambda s: s.is_last_resort and s.is_nobody_left(),
+    "if you want this node's own data": lambda s: s.is_last_resort and s.is_nobody_left(),
     "if you keep the new cluster": Situation.others_have_data,
     "if the other members have a quorum": Situation.others_write,
     "if they have peer flags": lambda s: s.site.by_flags,

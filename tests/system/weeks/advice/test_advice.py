@@ -17,7 +17,7 @@ from kvshim.cluster.operator.newest_data import (
     RecoveryProcedure,
 )
 from kvshim.node.outdated.ways_on import ways_on
-from kvshim.store.backend.member_file import Outdated, WaitNote
+from kvshim.store.backend.member_file import WaitNote, WaitReason
 from tests.system.weeks.advice.losses import EVERYTHING, NamedLoss
 from tests.system.weeks.advice.reading import in_cause, procedures
 
@@ -45,7 +45,7 @@ def test_printed_steps_are_read_back():
     ]
 
 
-@pytest.mark.parametrize("kind", [kind for kind in Outdated if kind])
+@pytest.mark.parametrize("kind", [kind for kind in WaitReason if kind])
 def test_ways_to_end_a_wait_are_read_back(kind):
     proof = WaitNote(kind, backup_to="/share", restorable={"1-2": "2030-01-01T00:00:00Z"})
     steps = ways_on(proof, HERE, NodeSetup())
