@@ -13,6 +13,7 @@ from tests.support.terminal import commands_in
 from tests.system.cluster.backup_checks import SECONDS_MAX
 from tests.system.cluster.clients import client, put_when_serving
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
+from tests.system.cluster.outdated import serve_anyway
 
 
 def keys(node: Node) -> set[bytes]:
@@ -39,6 +40,8 @@ def forked_nodes(tmp_path: Path, flags: Sequence[str]) -> Iterator[tuple[Node, N
         voter.data.rename(image.with_name("right"))
         image.rename(voter.data)
         voter.start()
+        if any(flag.startswith("--backup-to") for flag in flags):
+            serve_anyway(voter)
         put_when_serving(voter, b"new")
         yield voter, standby
     finally:

@@ -38,8 +38,9 @@ def node_in(directory: Path, url: object, *flags: str) -> Datastore:
     return Datastore(Kind.KVSHIM, directory, [f"--backup-to={url}", *flags])
 
 
-def restore_as(node: Datastore, place: Path) -> None:
-    kvshim("restore", f"--from={place}", f"--data-dir={node.data_dir}", "--", *node.command()[1:])
+def restore_as(node: Datastore, place: Path, *options: str) -> None:
+    where = f"--from={place}", f"--data-dir={node.data_dir}"
+    kvshim("restore", *where, *options, "--", *node.command()[1:])
 
 
 def write_and_send(node: Datastore, key: bytes) -> None:
@@ -69,7 +70,7 @@ def test_restore_follows_a_restore_and_a_recovery_but_asks_if_a_predecessor_live
     third = node_in(tmp_path / "third", place)
     with second:  # nobody writes to it
         wait_sender(second.data_dir, after=time.time())
-        restore_as(third, place)
+        restore_as(third, place, "--allow-running")
         with third:
             write_and_send(third, b"third")
         wait_sender(second.data_dir, after=time.time())
@@ -90,6 +91,7 @@ def test_cluster_that_begins_again_empty_warns_until_the_other_is_pruned(
         write_and_send(node, b"precious")
         wait_metric(node, "other_clusters", 0)
     shutil.rmtree(node.data_dir)
+    node.flags = [*node.flags, "--initial-cluster-state=new"]
     with node:
         write_and_send(node, b"new")
         wait_metric(node, "other_clusters", 1)
@@ -115,6 +117,7 @@ def test_cluster_that_begins_again_empty_warns_until_the_other_is_pruned(
 def test_pinned_backup_outlives_pruning_and_metrics_show_refused_deletes_and_a_new_key(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setenv("KVSHIM_BACKUP_UNENCRYPTED", "true")
     node = node_in(tmp_path / "node", URL, "--backup-keep=1s", "--backup-keep-daily=0")
     here = f"--data-dir={node.data_dir}"
     with mock_s3(monkeypatch) as s3, node:

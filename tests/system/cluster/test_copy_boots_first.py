@@ -13,9 +13,11 @@ from kvshim.logs import LogEvent
 from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES
 from tests.support.terminal import command_in, paste, steps_in
+from tests.support.waiting import wait_until
 from tests.system.cluster import dhcp, versions
-from tests.system.cluster.backup_checks import wait_sender
+from tests.system.cluster.backup_checks import kvshim, wait_sender
 from tests.system.cluster.dhcp import SECONDS_MAX, form, wait_whole
+from tests.system.cluster.outdated import is_waiting
 
 machine, previous = dhcp.machine, versions.previous
 NIGHTLY = pytest.mark.nightly(part="repairs")
@@ -103,6 +105,8 @@ def test_real_voter_continues_its_own_backups(machine, tmp_path):
     wait_sender(real.data, after=time.time())
     real.kill()
     copy.start()
+    wait_until(lambda: is_waiting(copy.data), SECONDS_MAX, copy.tail)
+    kvshim("serve-anyway", "--yes", f"--data-dir={copy.data}")
     standby.wait(lambda status: "refuses-leader" in {cause["code"] for cause in status["causes"]})
     wait_sender(copy.data, after=time.time())
     refusal_of(real)

@@ -25,6 +25,7 @@ from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.joined_nodes import Node, command, run, wait_on_nodes
 from tests.system.cluster.member import Member
 from tests.system.cluster.member_changes import add_learner, promote, recover
+from tests.system.cluster.outdated import serve_anyway
 
 PREFIX = b"/registry/"
 WRITES = 150
@@ -195,6 +196,7 @@ def _lose_and_recover(one: Node, two: Node, three: Node, four: Node, five: Node)
     with client(f"127.0.0.1:{three.client}") as etcd:
         assert_goes_on_above(etcd, acknowledged, seen)
     one.start()
+    serve_anyway(one)
     wait_on_nodes(
         lambda: lines(one.log, wording("peer.other_cluster")), "the first node is not refused"
     )
