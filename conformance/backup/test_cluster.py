@@ -28,6 +28,11 @@ pytestmark = pytest.mark.timeout(1200)
 SECONDS_MAX = 90.0
 
 
+@pytest.fixture(autouse=True)
+def allow_plain_backups(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("KVSHIM_BACKUP_UNENCRYPTED", "true")
+
+
 class Restored(Datastore):
     """A node that is started with the line that `kvshim restore` prints."""
 

@@ -34,7 +34,7 @@ class RelayedBucket:
         """Verb and target of each request so far."""
         self._relay = Relay(server.port)
         [self._port] = free_ports(1)
-        self._variables = server.variables(self._port)
+        self._variables = {**server.variables(self._port), "KVSHIM_BACKUP_UNENCRYPTED": "true"}
         self._listeners: dict[tuple[str, ...], asyncio.Server] = {}
         self._connections: set[asyncio.Task[None]] = set()
         """Nothing else refers to one that hangs."""

@@ -37,6 +37,7 @@ BEFORE_NEXT_FILE_SECONDS = 3.6
 def test_stop_of_a_single_node_sends_every_write_or_gives_up_in_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setenv("KVSHIM_BACKUP_UNENCRYPTED", "true")
     flags = [f"--backup-to={URL}", "--backup-send-interval=1m"]
     with mock_s3(monkeypatch) as s3, Datastore(Kind.KVSHIM, tmp_path, flags) as node:
         put(node.target, b"first")
