@@ -46,6 +46,7 @@ KINDS = {
 OTHER_DEFAULTS = {
     "listen-client-urls": "the address, not a name for it",
     "advertise-client-urls": "the address, not a name for it",
+    "cors": "no web page may use the API unless it is named",
 }
 
 # Flags of the program that the package lacks, apart from `help`.
@@ -133,7 +134,8 @@ def sample(flag: Flag) -> str:
         return "new" if flag.name == "initial-cluster-state" else "gone"
     if flag.kind is Kind.GATES:
         return "InitialCorruptCheck=true"
-    return flag.default or {Kind.BOOL: "false", Kind.URLS: "http://127.0.0.1:1"}.get(flag.kind, "x")
+    samples = {Kind.BOOL: "false", Kind.URLS: "http://127.0.0.1:1", Kind.ORIGINS: "*"}
+    return flag.default or samples.get(flag.kind, "x")
 
 
 @pytest.mark.parametrize("flag", ETCD_FLAGS, ids=lambda flag: flag.name)
