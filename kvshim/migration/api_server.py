@@ -12,7 +12,7 @@ from kvshim.migration.sources import StoreEndpoint
 from kvshim.pki.certificates import PkiError, inspect, is_issued_by_kvshim, load_key
 from kvshim.pki.client_files import ClientFiles, copy_over
 from kvshim.pki.files import Pki, certificate_in, certificates_in
-from raft.paths import is_file
+from raft.paths import is_file, read_settings
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ def _check_as_issued(files: ClientFiles) -> None:
         if not all(map(is_issued_by_kvshim, certificates_in(path))):
             raise PkiError(f"{path} has a certificate that kvshim did not issue")
     with os_errors_as(PkiError, f"cannot read {files.key}"):
-        key = files.key.read_bytes()
+        key = read_settings(files.key)
     try:
         load_key(key)
     except PkiError:

@@ -26,6 +26,7 @@ _HEALTH = "`etcd_server_health_success` and `etcd_server_health_failures` are co
 CORRECTIONS = {
     "exit of join --no-start when interrupted: 0": "An interrupted command exits with 130",
     "exit of status under the alarm NOSPACE: 0": "`kvshim status` exits with 3",
+    'flag --cors defaults to "*"': "The default of `--cors` is empty",
     "metric etcd_server_health_failures is a gauge with labels ()": _HEALTH,
     "metric etcd_server_health_success is a gauge with labels ()": _HEALTH,
     'option import --bump-revision defaults to "1000000000"': "`kvshim import` without",
