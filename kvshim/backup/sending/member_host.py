@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol
 
 from kvshim.admin.status import Cause
 from kvshim.advice.detection import own_machine
@@ -48,6 +48,8 @@ from kvshim.store.backend.last_backup import BackupRecord, record_backup
 from kvshim.store.backend.member_file import MemberNote, accept_newer, change_member, read_member
 from kvshim.store.mvcc.revision_jump import first_revision
 from raft.interface import Index, LogStatus, ProposalDropped
+
+_ELECTION_POLL_SECONDS: Final = 0.1
 
 
 class LogFiles(Protocol):
@@ -118,7 +120,13 @@ class MemberHost:
         return self._storage.log_bytes_written()
 
     async def read_index(self) -> Index:
-        return await self._context.log.read_index()
+        """A sole voter that a standby's later term has deposed soon leads again, so it waits."""
+        context = self._context
+        while context.registry.is_sole_voter:
+            with suppress(ProposalDropped):
+                return await context.log.read_index()
+            await asyncio.sleep(_ELECTION_POLL_SECONDS)
+        return await context.log.read_index()
 
     def cluster_version(self) -> int:
         return self._context.version.current

@@ -334,6 +334,18 @@ def test_clone_waits_and_its_original_restarts(node, make, nas, taken):
     assert first_read(started(node), KEY) == [b"old"]
 
 
+def test_old_image_waits_although_its_standby_has_a_later_term(make, nas):
+    voter, standby = (make(name, has_peer_port=False) for name in ("voter", "standby"))
+    join_all(started(voter, b"old"), [standby])
+    voter.stop_cleanly(SECONDS_MAX)
+    image = image_of(voter)
+    for value in (b"new", b"newer", b"newest"):
+        started(voter, value).stop_cleanly(SECONDS_MAX)
+    put_back(voter, image)
+    voter.start()
+    assert says(wait_advice(voter), wording("outdated.later_writes", url=nas))
+
+
 def test_voter_restarts_while_its_standby_sends(make):
     voter, standby = (make(name, has_peer_port=False) for name in ("voter", "standby"))
     join_all(started(voter, b"old"), [standby])
