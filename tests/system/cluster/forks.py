@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,7 +11,7 @@ from pathlib import Path
 from kvshim.admin.status_codes import StatusCode
 from kvshim.cli.cluster.status import ask_node
 from tests.support.terminal import commands_in
-from tests.system.cluster.backup_checks import SECONDS_MAX
+from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
 from tests.system.cluster.clients import client, put_when_serving
 from tests.system.cluster.joined_nodes import Node, join_all, wait_on_nodes
 from tests.system.cluster.outdated import serve_anyway
@@ -25,6 +26,7 @@ def keys(node: Node) -> set[bytes]:
 def forked_nodes(tmp_path: Path, flags: Sequence[str]) -> Iterator[tuple[Node, Node]]:
     """The voter has reused a term, and written `new`. Only the standby has `lost`."""
     voter, standby = Node(tmp_path, "one", *flags), Node(tmp_path, "two", *flags)
+    has_backups = any(flag.startswith("--backup-to") for flag in flags)
     try:
         voter.start()
         put_when_serving(voter, b"both")
@@ -36,11 +38,13 @@ def forked_nodes(tmp_path: Path, flags: Sequence[str]) -> Iterator[tuple[Node, N
         for _ in range(10):
             put_when_serving(voter, b"lost")
         wait_on_nodes(lambda: b"lost" in keys(standby), standby.tail)
+        if has_backups:
+            wait_sender(voter.data, after=time.time())
         voter.stop_cleanly(SECONDS_MAX)
         voter.data.rename(image.with_name("right"))
         image.rename(voter.data)
         voter.start()
-        if any(flag.startswith("--backup-to") for flag in flags):
+        if has_backups:
             serve_anyway(voter)
         put_when_serving(voter, b"new")
         yield voter, standby
