@@ -18,6 +18,7 @@ from conformance.distributions.printed import (
 )
 from conformance.real_cluster.blocks import block
 from tests.support.distributions import SECRET
+from tests.support.importing import ACCEPT
 from tests.support.messages import pattern, says, wording
 from tests.support.postgres import find_programs
 
@@ -228,7 +229,8 @@ def test_check_finds_an_import_while_written_and_an_open_port(boot):
     [machine] = boot(1)
     install(machine)
     machine.kubectl("create configmap deleted")
-    machine.run(f"kvshim import {DB}/state.db --data-dir /var/lib/kvshim; kvshim install-service")
+    machine.run(f"kvshim import {DB}/state.db {ACCEPT} --data-dir /var/lib/kvshim")
+    machine.run("kvshim install-service")
     machine.kubectl("create configmap written")
     machine.kubectl("delete configmap deleted")
     machine.write("/etc/rancher/k3s/config.yaml", "datastore-endpoint: http://127.0.0.1:2379\n")
@@ -254,7 +256,7 @@ def test_check_finds_a_stale_member(boot):
     second.run("until k3s kubectl get cm lost; do k3s kubectl create cm lost || :; done")
     second.run("etcdctl --cacert /etc/lab.crt --cert /etc/lab.crt --key /etc/lab.key defrag")
     plan.move(until="etcd alone")
-    first.run(f"kvshim import {DB}/etcd --accept-lost-entries --data-dir /var/lib/kvshim")
+    first.run(f"kvshim import {DB}/etcd --accept-lost-entries {ACCEPT} --data-dir /var/lib/kvshim")
     plan.move("point k3s", "check the move")
 
     assert "/registry/configmaps/default/lost" in check(second, "data")

@@ -232,7 +232,8 @@ with sqlite3.connect("{DB}/state.db", timeout=30) as db:
     row = ("/large", b"x" * 1800000)
     db.execute("insert into kine values(null, ?, 1, 0, 0, 0, 0, ?, null)", row)'
     """)
-    assert "--max-request-bytes" in run(k3s, f"kvshim import {DB}/state.db --data-dir /var/trial")
+    trial = run(k3s, f"kvshim import {DB}/state.db --accept-missing-writes --data-dir /var/trial")
+    assert "--max-request-bytes" in trial
     run(k3s, MOVE)
     k3s.run(f"{value} | {ETCDCTL} put /large")
 

@@ -9,12 +9,12 @@ import pytest
 
 from conformance.snapshots.files import client, restored, save
 from tests.support.datastore import Datastore, Kind, start_together
-from tests.support.importing import try_import
+from tests.support.importing import ACCEPT, try_import
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
 
 EARLY, LATE, UNCOMMITTED = b"/early", b"/late", b"/never-acknowledged"
-STRICT, ACCEPT = "--strict", "--accept-lost-entries"
+LOST_ENTRIES = "--accept-lost-entries"
 
 
 def wal_of(data_dir: Path) -> Path:
@@ -66,12 +66,12 @@ def copy_of(member: Datastore, top: Path) -> Datastore:
     return copy
 
 
-def test_import_of_one_member_warns_and_says_where_its_log_ends(members, tmp_path):
+def test_import_of_one_member_needs_consent_and_says_where_its_log_ends(members, tmp_path):
     stale = members[0].data_dir
-    strict = try_import(tmp_path / "new", stale, STRICT, ACCEPT)
+    strict = try_import(tmp_path / "new", stale, LOST_ENTRIES)
     assert strict.keys is None
-    assert says(strict.stderr, wording("import.strict"))
-    done = try_import(tmp_path / "new", stale)
+    assert says(strict.stderr, wording("import.accept_loss", option=ACCEPT))
+    done = try_import(tmp_path / "new", stale, ACCEPT)
     assert set(done.keys) == {EARLY}
     for said in (strict.stderr, done.stderr):
         assert says(said, wording("import.minority", given=1, voters=3))
@@ -80,13 +80,13 @@ def test_import_of_one_member_warns_and_says_where_its_log_ends(members, tmp_pat
 
 @pytest.mark.parametrize("order", [(0, 1), (1, 0), (2, 0, 1)])
 def test_import_of_a_majority_has_every_acknowledged_write(members, order, tmp_path):
-    done = try_import(tmp_path / "new", STRICT, *(members[at].data_dir for at in order))
+    done = try_import(tmp_path / "new", *(members[at].data_dir for at in order))
     assert (done.stderr, done.keys) == ("", {EARLY: b"1", LATE: b"2"})
     assert says(done.stdout, wording("import.newest_member", path=members[1].data_dir))
 
 
 def test_import_lists_unapplied_entries_and_a_flag_accepts_them(members, tmp_path):
-    given = (STRICT, members[0].data_dir, members[2].data_dir)
+    given = (members[0].data_dir, members[2].data_dir)
     refused = try_import(tmp_path / "new", *given)
     assert refused.keys is None
     assert says(
@@ -95,7 +95,7 @@ def test_import_lists_unapplied_entries_and_a_flag_accepts_them(members, tmp_pat
             "import.entries_refused", option="--accept-lost-entries", remedy="…--from-endpoint"
         ),
     )
-    done = try_import(tmp_path / "new", *given, ACCEPT)
+    done = try_import(tmp_path / "new", *given, LOST_ENTRIES)
     assert set(done.keys) == {EARLY, LATE}
     assert says(done.stderr, wording("import.entries_lost"))
     for said in (refused.stderr, done.stderr):
@@ -107,7 +107,7 @@ def test_import_from_a_restarted_majority_works_as_advised(members, tmp_path):
     stale, last = running = [copy_of(members[at], tmp_path) for at in (0, 2)]
     start_together(running)
     try:
-        done = try_import(tmp_path / "new", STRICT, f"--from-endpoint={stale.client_url}")
+        done = try_import(tmp_path / "new", f"--from-endpoint={stale.client_url}")
     finally:
         stale.kill()
         last.kill()
@@ -116,12 +116,13 @@ def test_import_from_a_restarted_majority_works_as_advised(members, tmp_path):
 
 
 @pytest.mark.nightly(part="conformance")
-def test_import_from_a_member_without_a_quorum_warns(members, tmp_path):
+def test_import_from_a_member_without_a_quorum_needs_consent(members, tmp_path):
     alone, other = running = [copy_of(member, tmp_path) for member in members[:2]]
     start_together(running)
     try:
         other.kill()
-        done = try_import(tmp_path / "new", f"--from-endpoint={alone.client_url}")
+        assert try_import(tmp_path / "new", f"--from-endpoint={alone.client_url}").keys is None
+        done = try_import(tmp_path / "new", f"--from-endpoint={alone.client_url}", ACCEPT)
     finally:
         alone.kill()
     assert EARLY in done.keys
@@ -133,7 +134,7 @@ def test_import_does_not_count_a_member_with_a_damaged_log(members, tmp_path):
     with wal_of(damaged).open("r+b") as file:
         file.seek(256)
         file.write(bytes(512))
-    done = try_import(tmp_path / "new", STRICT, damaged, members[1].data_dir)
+    done = try_import(tmp_path / "new", damaged, members[1].data_dir)
     assert done.keys is None
     assert says(done.stderr, wording("import.log_damaged", path=damaged))
 
@@ -156,4 +157,4 @@ def test_import_of_the_only_voter_needs_no_learner(tmp_path):
     with Datastore(Kind.ETCD, tmp_path / "etcd") as etcd:
         absent = Datastore(Kind.ETCD, tmp_path / "absent")
         insist(etcd, "member", "add", "b", "--learner", f"--peer-urls={absent.peer_url}")
-    assert try_import(tmp_path / "new", STRICT, etcd.data_dir).stderr == ""
+    assert try_import(tmp_path / "new", etcd.data_dir).stderr == ""

@@ -15,7 +15,7 @@ from kvshim.store.exchange.load import IMPORTED_REVISION
 from tests.store.exchange.support import open_store
 from tests.support.certs import write_certs
 from tests.support.datastore import Datastore, Kind
-from tests.support.importing import try_import
+from tests.support.importing import ACCEPT, try_import
 from tests.support.messages import says, wording
 
 
@@ -124,9 +124,7 @@ def test_import_refuses_a_data_directory_without_its_latest_writes(etcd: Datasto
         assert says(
             said, wording("import.entries_refused", remedy="start etcd and stop it cleanly")
         )
-        assert (
-            try_import(tmp_path / "lossy", crashed, "--strict", "--accept-lost-entries").keys == {}
-        )
+        assert try_import(tmp_path / "lossy", crashed, "--accept-lost-entries").keys == {}
         etcd.start()
     with imported(tmp_path / "kvshim", etcd.data_dir) as store, client(store) as target:
         assert target.range(b"0", b":", count_only=True).count == 200
@@ -144,8 +142,8 @@ def test_import_of_a_file_without_a_checksum_needs_a_flag(etcd: Datastore, tmp_p
         log.unlink()
     said = run_import(etcd.data_dir, f"--data-dir={target}", code=1)
     assert says(said, wording("import.etcd_log_missing"))
-    assert try_import(target, bare, "--skip-hash-check", "--strict").keys is None
-    done = try_import(target, bare, "--skip-hash-check")
+    assert try_import(target, bare, "--skip-hash-check").keys is None
+    done = try_import(target, bare, "--skip-hash-check", ACCEPT)
     assert says(done.stdout, wording("import.keys", keys=1, versions=1))
     assert says(done.stderr, wording("import.bare_store"))
 

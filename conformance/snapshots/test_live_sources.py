@@ -10,7 +10,7 @@ from conformance.snapshots.files import client
 from kvshim.store.exchange import load
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
-from tests.support.importing import try_import
+from tests.support.importing import ACCEPT, try_import
 from tests.support.messages import says, wording
 
 
@@ -33,10 +33,10 @@ def key(request) -> bytes:
     return f"/registry/tests/{request.node.name}".encode()
 
 
-def test_import_watches_an_idle_source_for_1_or_12_seconds(source, key, tmp_path):
+def test_import_watches_an_idle_source_for_12_seconds(source, key, tmp_path):
     create(source.etcd, key, b"1")
-    for seconds, flags in ((1, []), (12, ["--strict"])):
-        done = try_import(tmp_path / str(seconds), source.argument, *flags)
+    for seconds, flags in ((12, []), (12, ["--strict"]), (1, [ACCEPT])):
+        done = try_import(tmp_path / f"new{''.join(flags)}", source.argument, *flags)
         assert (done.stderr, done.watched_seconds, done.keys[key]) == ("", seconds, b"1")
         assert says(done.stdout, wording("import.second_read_matches"))
 
@@ -51,7 +51,7 @@ def test_import_reports_a_writer(source, key, write, strict, tmp_path):
         "unchanged value": lambda: update(etcd, key, b"1"),
         "deletion": lambda: delete(etcd, key),
     }
-    flags = ["--strict"] * strict
+    flags = [] if strict else [ACCEPT]
     done = try_import(tmp_path / "new", source.argument, *flags, meanwhile=writes[write])
     assert says(done.stderr, wording("import.source_changed"))
     assert (done.keys is None) is strict
@@ -60,9 +60,7 @@ def test_import_reports_a_writer(source, key, write, strict, tmp_path):
 def test_import_takes_a_vanished_key_with_a_lease_for_expired(source, key, tmp_path):
     etcd = source.etcd
     create(etcd, key, b"event", etcd.grant(3600).ID)
-    done = try_import(
-        tmp_path / "new", source.argument, "--strict", meanwhile=lambda: delete(etcd, key)
-    )
+    done = try_import(tmp_path / "new", source.argument, meanwhile=lambda: delete(etcd, key))
     assert (done.stderr, done.keys[key]) == ("", b"event")
 
 

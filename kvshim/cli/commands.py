@@ -153,9 +153,9 @@ GROUPS: Final = {
             "kvshim migrate check",
         )),
         CliCommand("import", "data.import_data", "Import the data of etcd, kine or k8s-dqlite", (
-            "kvshim import --strict snapshot.db --data-dir /var/lib/kvshim",
-            "kvshim import --strict --from-endpoint http://127.0.0.1:2379 --data-dir data",
-            "kvshim import --strict member1 member2 member3 --data-dir /var/lib/kvshim",
+            "kvshim import snapshot.db --data-dir /var/lib/kvshim",
+            "kvshim import --from-endpoint http://127.0.0.1:2379 --data-dir data",
+            "kvshim import member1 member2 member3 --data-dir /var/lib/kvshim",
         )),
         CliCommand("export", "data.export_data",
                    "Export a stopped node's data as an etcd snapshot", (

@@ -199,7 +199,7 @@ class MicroK8s(MicroK8sSettings, Distribution):
             text = (
                 "fetch the other members' files, so that the import can take the newest. Omit a"
                 " server that is lost or has no data, here and in the import."
-                " If most are lost, omit --strict too: the"
+                " If most are lost, add --accept-missing-writes to the import: the"
                 " last writes may then be missing. Delete the copies after the move."
             )
             prepare.append(MigrationStep(Machines.THIS, text, commands))

@@ -30,7 +30,7 @@ from kvshim.migration.preflight import needed_flags
 from kvshim.migration.programs import run_program, run_step
 from kvshim.migration.store_checks import opened_stores
 from kvshim.migration.way_back import ABANDONED, remove_kvshim
-from kvshim.node.importing.options import ImportChecks, ImportOptions
+from kvshim.node.importing.options import ImportOptions
 from kvshim.store.backend.member_file import read_member
 from kvshim.store.backend.paged_reader import PagedReader, store_in
 from kvshim.store.exchange.load import IMPORTED_REVISION
@@ -61,7 +61,7 @@ class Move:
         self.pause()
         if holds_unserved_import(self.data_dir):  # the old store may have taken writes since
             self._set_import_aside()
-        procedure.source.load(self.data_dir, ImportOptions(ImportChecks.STRICT, progress=progress))
+        procedure.source.load(self.data_dir, ImportOptions(progress=progress, can_accept=False))
         if not self._is_started():
             run_step(procedure.switch)
             if not self._is_started():

@@ -80,7 +80,7 @@ def _steps(
     yield MigrationStep(every, text, procedure.stop)
     yield from procedure.prepare
     command = [
-        f"kvshim import --strict --data-dir {shell(SERVICE_DATA_DIR)}",
+        f"kvshim import --data-dir {shell(SERVICE_DATA_DIR)}",
         *map(shell, procedure.copies),
     ]
     text = (

@@ -104,7 +104,7 @@ def check_and_try(
 def try_import(
     found: Distribution, procedure: MigrationProcedure, progress: Progress
 ) -> TrialImport:
-    # A damaged store still gets a plan. Its strict import then asks the user to accept the loss.
+    # A damaged store still gets a plan. Its import then asks the user to accept the loss.
     options = ImportOptions(ImportChecks.TRIAL, 0, accept_lost_entries=True, progress=progress)
     try:
         with scratch_copy(procedure.source, options) as (store, report):

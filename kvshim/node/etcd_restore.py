@@ -27,7 +27,7 @@ from kvshim.node.importing.in_place_rules import (
     refusal,
     sole_steps,
 )
-from kvshim.node.importing.options import ImportOptions
+from kvshim.node.importing.options import ImportChecks, ImportOptions
 from kvshim.node.start_progress import NOTIFY_SECONDS, ask_for_time
 from kvshim.recovery.offline.offline_member import RecoverError
 from kvshim.recovery.offline.second_writer import refuse_beside_writer
@@ -48,7 +48,8 @@ def convert_at_start(config: Config, logger: Logger) -> None:
                 refuse_beside_writer(directory, notes.append)
         except RecoverError as sign:
             raise refusal(found, f"{sign.finding} to `kvshim restore`") from None
-        report, kept = convert(directory, found, ImportOptions(), notes.append, is_at_start=True)
+        options = ImportOptions(ImportChecks.WARN)  # etcd's recipe has no place for our flags
+        report, kept = convert(directory, found, options, notes.append, is_at_start=True)
     logger.warn(
         LogEvent.CONVERTED,
         keys=report.found.keys,

@@ -21,6 +21,7 @@ from kvshim.store.backend.member_file import change_member
 from tests.backup.old_clusters import backups_of
 from tests.node.startup.starting import recover_member
 from tests.store.exchange.support import open_store
+from tests.support.importing import instant_watch
 
 pytestmark = [pytest.mark.long, pytest.mark.ci]
 
@@ -133,7 +134,8 @@ def test_advice_equals_the_recorded_one(runner, tmp_path, monkeypatch, capsys, r
     ]
 
     def record(title, command):
-        command()
+        with instant_watch():
+            command()
         output = "".join(capsys.readouterr())
         advice = ADVICE_BEGINS.search(output)
         assert advice, output

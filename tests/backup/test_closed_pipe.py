@@ -13,6 +13,7 @@ from kvshim.cli.output import say
 from kvshim.store.backend.member_file import read_member
 from tests.backup.restore import commands
 from tests.support.backups import Source
+from tests.support.importing import instant_watch
 
 
 @contextmanager
@@ -44,7 +45,7 @@ def test_restore_replaces_the_data_although_its_reader_has_gone(nas, tmp_path):
 
 def test_import_succeeds_although_its_reader_has_gone(nas, tmp_path):
     commands.run(nas, data := tmp_path / "data")
-    with closed_pipe():
+    with closed_pipe(), instant_watch():
         assert main(["import", str(data / "kv-1.db"), f"--data-dir={tmp_path / 'new'}"]) == 0
     assert (tmp_path / "new" / "kv-1.db").exists()
 

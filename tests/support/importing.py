@@ -2,8 +2,8 @@
 
 import io
 import time
-from collections.abc import Callable
-from contextlib import redirect_stderr, redirect_stdout
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,6 +15,8 @@ from kvshim.node.importing import importer
 from kvshim.store.backend.backend import Backend
 from kvshim.store.mvcc.store import Store
 
+ACCEPT = "--accept-missing-writes"
+
 
 @dataclass(frozen=True)
 class ImportOutcome:
@@ -25,10 +27,9 @@ class ImportOutcome:
     """None if the command failed."""
 
 
-def try_import(
-    target: Path, *arguments: object, meanwhile: Callable[[], object] = lambda: None
-) -> ImportOutcome:
-    """`meanwhile` runs during the watch. A failure must exit with 1 and leave no directory."""
+@contextmanager
+def instant_watch(meanwhile: Callable[[], object] = lambda: None) -> Iterator[list[float]]:
+    """Call `meanwhile` in place of each watch for writers. Yields the seconds of those watches."""
     waits = []
 
     def sleep(seconds: float) -> None:
@@ -36,8 +37,16 @@ def try_import(
         meanwhile()
 
     clock = SimpleNamespace(monotonic=lambda: 0.0, sleep=sleep, time=time.time)
+    with mock.patch.object(importer, "time", clock):
+        yield waits
+
+
+def try_import(
+    target: Path, *arguments: object, meanwhile: Callable[[], object] = lambda: None
+) -> ImportOutcome:
+    """`meanwhile` runs during the watch. A failure must exit with 1 and leave no directory."""
     with (
-        mock.patch.object(importer, "time", clock),
+        instant_watch(meanwhile) as waits,
         redirect_stdout(io.StringIO()) as stdout,
         redirect_stderr(io.StringIO()) as stderr,
     ):

@@ -48,7 +48,7 @@ def run(file: Path, data_dir: Path) -> None:
         with store.read() as view:
             path = store.backend.path
             missing = missing_writes(path, view, store.applied_index, store.applied_term)
-        length, revision = write_snapshot(store, file, advance)
+        length, revision = write_snapshot(store, file, advance, may_lack_writes=bool(missing))
     say(f"Wrote {file}: {length} bytes, revision {revision}.")
     if missing is not None:
         say(f"Warning: {replace(missing, path=file).finding}.", *printed(missing.steps))

@@ -42,7 +42,12 @@ from kvshim.node.importing.in_place import (
     is_in_place,
     set_folder_aside,
 )
-from kvshim.node.importing.options import ImportChecks, ImportOptions, ImportReport
+from kvshim.node.importing.options import (
+    ACCEPT_MISSING_WRITES,
+    ImportChecks,
+    ImportOptions,
+    ImportReport,
+)
 from kvshim.node.importing.own_store import newer_data_warnings
 from kvshim.node.importing.postgres import import_postgres
 from kvshim.recovery.offline.import_staging import check_unoccupied
@@ -60,6 +65,12 @@ member_option = click.option(
     metavar="NAME",
     help="When etcd's data in --data-dir is converted in place: the one member of the cluster that"
     " converts. The command refuses on every other member.",
+)
+missing_writes_option = click.option(
+    ACCEPT_MISSING_WRITES,
+    is_flag=True,
+    help="Only warn if a snapshot or store may lack acknowledged writes, or is still being written"
+    " to. Run without it first, to see why.",
 )
 
 
@@ -79,12 +90,7 @@ def run(arguments: Sequence[str]) -> int:
     metavar="DIR",
     help="Data directory to create. A pod of the Helm chart supplies its own.",
 )
-@click.option(
-    "--strict",
-    is_flag=True,
-    help="Fail instead of warning if writes may be missing, and watch a live source for writers"
-    " for 12 s instead of 1 s. Use it for every migration.",
-)
+@missing_writes_option
 @click.option(
     "--accept-lost-entries",
     is_flag=True,
@@ -135,10 +141,11 @@ def run(arguments: Sequence[str]) -> int:
     help="Import nothing, and only rename etcd's folder `member` in --data-dir, so that the node"
     " starts without it.",
 )
+@click.option("--strict", is_flag=True, expose_value=False, help="No effect: this is the default.")
 def _import(
     *,
     sources: tuple[str, ...],
-    strict: bool,
+    accept_missing_writes: bool,
     accept_lost_entries: bool,
     data_dir: Path,
     from_endpoint: str | None,
@@ -156,8 +163,9 @@ def _import(
 ) -> None:
     """Create a data directory from the data of etcd, kine, k8s-dqlite or kvshim.
 
-    Stop all API servers first. If the datastore still runs, prefer --from-endpoint. All data is
-    imported from etcd and kvshim; only the current keys are imported from kine and k8s-dqlite.
+    Stop all API servers first: the import fails if a client writes within 12 s, or if the source
+    may lack writes. If the datastore still runs, prefer --from-endpoint. All data is imported from
+    etcd and kvshim; only the current keys are imported from kine and k8s-dqlite.
 
     SOURCE is an etcd snapshot, kine's SQLite file (state.db in K3s), an archive of `microk8s dbctl
     backup`, or a kvshim kv-N.db. The format is detected, and a file may be packed as .zip, .gz or
@@ -183,7 +191,7 @@ def _import(
             "give exactly one source: a file, a directory, a PostgreSQL URL, --from-endpoint,"
             " --from-url-file or --from-url-env"
         )
-    checks = ImportChecks.STRICT if strict else ImportChecks.WARN
+    checks = ImportChecks.WARN if accept_missing_writes else ImportChecks.STRICT
     options = ImportOptions(
         checks, bump_revision, skip_hash_check, accept_lost_entries, progress_bar
     )
@@ -256,10 +264,13 @@ def convert_in_place(data_dir: Path, request: InPlaceRequest, options: ImportOpt
     return converted
 
 
-def restore_options(*, accepts_loss: bool) -> ImportOptions:
-    """How `kvshim restore` imports."""
+def restore_options(*, allow_missing: bool, accept_missing_writes: bool) -> ImportOptions:
+    """How `kvshim restore` imports. Its --allow-missing accepts every loss."""
     return ImportOptions(
-        accept_lost_entries=accepts_loss, progress=progress_bar, loss_option="--allow-missing"
+        ImportChecks.WARN if allow_missing or accept_missing_writes else ImportChecks.STRICT,
+        accept_lost_entries=allow_missing,
+        progress=progress_bar,
+        loss_option="--allow-missing",
     )
 
 
@@ -289,22 +300,17 @@ def _import_paths(sources: Sequence[Path], data_dir: Path, options: ImportOption
         _refuse_backups(source, data_dir)
         _check_source(source)
         use_service_credentials(source.parent)
-        _print_warnings(map(options.tolerate, newer_data_warnings(source)))
+        _print_warnings(options.tolerate(newer_data_warnings(source)))
     with naming_the_way_out(sources[0], data_dir):
         return import_files(sources, data_dir, options)
 
 
 def import_file(
-    source: Path,
-    data_dir: Path,
-    *,
-    finish: Callable[[Store], None] = lambda _store: None,
-    accepts_loss: bool = False,
+    source: Path, data_dir: Path, options: ImportOptions, finish: Callable[[Store], None]
 ) -> None:
     """Import a file for `kvshim restore`, and print the report. Raises `KvshimError`."""
     _check_source(source)
-    _print_warnings(newer_data_warnings(source))
-    options = restore_options(accepts_loss=accepts_loss)
+    _print_warnings(options.tolerate(newer_data_warnings(source)))
     _print_report(import_files([source], data_dir, options, finish))
 
 

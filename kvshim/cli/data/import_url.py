@@ -31,7 +31,7 @@ def url_argument(url: str, data_dir: Path, bump_revision: int | None) -> str:
         advice = (
             "the URL contains a password, which other users can see in the process list. Run this"
             " instead, and paste the URL: read -r KINE_URL && export KINE_URL && kvshim import"
-            f" --strict --from-url-env KINE_URL --data-dir {shell(data_dir)}"
+            f" --from-url-env KINE_URL --data-dir {shell(data_dir)}"
         )
         if bump_revision is not None:
             advice += f" --bump-revision={bump_revision}"

@@ -8,6 +8,7 @@ Backups of `--backup-to` are selected by time and restored as a whole member
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from functools import partial
@@ -28,7 +29,7 @@ from kvshim.cli.backup_source import (
 from kvshim.cli.become_node import become_node
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.data import import_data, restore_guided
-from kvshim.cli.data.damaged_source import naming_the_way_out, restore_file
+from kvshim.cli.data.damaged_source import restore_file
 from kvshim.cli.data.restore_choice import (
     Choice,
     choice_options,
@@ -71,6 +72,7 @@ from kvshim.config.service_variables import (
 )
 from kvshim.config.url import Url
 from kvshim.node.importing.in_place import InPlaceRequest, is_in_place
+from kvshim.node.importing.options import ImportOptions
 from kvshim.node.startup.restored_peers import needs_own_ca
 from kvshim.recovery.offline.import_staging import check_unoccupied
 from kvshim.recovery.offline.replacing import replacing
@@ -81,6 +83,7 @@ from kvshim.recovery.offline.restored_member import (
 )
 from kvshim.recovery.offline.second_writer import ALLOW_RUNNING, RestoreSource, refuse_beside_sender
 from kvshim.store.backend.datadir import RAFT_NAME
+from kvshim.store.mvcc.store import Store
 from raft.paths import exists, is_file
 
 
@@ -92,6 +95,7 @@ class _Request:
     choice: Choice
     address: Url | None
     member: str
+    import_options: ImportOptions
     flags: tuple[str, ...]
     replaces: bool
     allows_running: bool
@@ -145,6 +149,7 @@ def _read_stdin(
 )
 @import_data.member_option
 @choice_options
+@import_data.missing_writes_option
 @click.option(
     "--address",
     metavar="HOST[:PORT]",
@@ -179,6 +184,7 @@ def run(
     allow_running: bool,
     member: str,
     choice: Choice,
+    accept_missing_writes: bool,
     address: str,
     dry_run: bool,
     rehearse: bool,
@@ -224,6 +230,9 @@ def run(
         choice=choice,
         address=own_address,
         member=member,
+        import_options=import_data.restore_options(
+            allow_missing=choice.point.allow_missing, accept_missing_writes=accept_missing_writes
+        ),
         flags=flags,
         replaces=replaces,
         allows_running=allow_running,
@@ -318,19 +327,28 @@ def _target(
 def _convert_etcd(request: _Request, data_dir: Path, node: NodeFlags) -> None:
     """Convert etcd's data in its own directory, and print the next steps."""
     in_place = InPlaceRequest(request.member, request.allows_running, replaces=True)
-    options = import_data.restore_options(accepts_loss=request.choice.point.allow_missing)
-    converted = import_data.convert_in_place(data_dir, in_place, options)
+    converted = import_data.convert_in_place(data_dir, in_place, request.import_options)
     _say_snapshot_steps(node, starts=False)
     say(*import_data.way_back_lines(converted))
 
 
 def _restore_snapshot(request: _Request, file: Path, data_dir: Path, node: NodeFlags) -> None:
     """Import a snapshot or a store, and print the next steps."""
-    lossy = request.choice.point.allow_missing
     with _target(request, data_dir, node, None) as path:
-        load = partial(import_data.import_file, data_dir=path, accepts_loss=lossy)
-        restore_file(file, node.config.data_dir, path, load, accepts_loss=lossy, yes=request.yes)
+        _load_file(request, file, node, path)
     _say_snapshot_steps(node, starts=request.starts)
+
+
+def _load_file(
+    request: _Request,
+    file: Path,
+    node: NodeFlags,
+    path: Path,
+    finish: Callable[[Store], None] = lambda _store: None,
+) -> None:
+    options, lossy = request.import_options, request.choice.point.allow_missing
+    load = partial(import_data.import_file, data_dir=path, options=options, finish=finish)
+    restore_file(file, node.config.data_dir, path, load, accepts_loss=lossy, yes=request.yes)
 
 
 def _restore_backup(request: _Request, data_dir: Path, node: NodeFlags) -> NodeFlags:
@@ -363,8 +381,7 @@ def _rehearse(request: _Request, file: Path | None, node: NodeFlags) -> NodeFlag
     """Restore a rehearsal, and return the node's complete flags."""
     node, (client_port, peer_port) = as_sole_member(node), unused_ports(2)
     if file is not None:
-        with naming_the_way_out(file, node.config.data_dir):
-            import_data.import_file(file, node.config.data_dir, finish=mark_rehearsal)
+        _load_file(request, file, node, node.config.data_dir, mark_rehearsal)
         return with_rehearsal_ports(node, OldCluster(), client_port)
     source, choice = request.source, request.choice
     address = peer_address(node, request.address, lambda: peer_url(f"{LOOPBACK}:{peer_port}"))

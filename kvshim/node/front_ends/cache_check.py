@@ -151,7 +151,8 @@ def _other_log(store: Path, state: StoreEnd, cached_id: int, log_id: int) -> Sta
 
 def new_cluster_steps(store: Path, condition: str) -> list[Step]:
     """How to continue with the data of a cache."""
-    command = shell("kvshim", "import", store.absolute(), "--data-dir", "NEW")
+    options = "--accept-missing-writes", "--data-dir", "NEW"
+    command = shell("kvshim", "import", store.absolute(), *options)
     machine = own_machine(store.parent)
     steps = [
         Step("import the cache into a new directory", command, machine, needs=Needs.STOPPED_NODE),

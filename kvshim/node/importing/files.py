@@ -13,7 +13,8 @@ from kvshim.node.importing.options import ImportOptions, ImportReport
 from kvshim.node.importing.own_store import commit_running_node, load_own_store
 from kvshim.recovery.offline.import_staging import make_data
 from kvshim.store.backend.files import wal_of
-from kvshim.store.backend.kine import KineDatabase, has_damaged_wal, is_sqlite
+from kvshim.store.backend.kine import KineDatabase, is_sqlite
+from kvshim.store.backend.raw_pages import has_damaged_wal
 from kvshim.store.backend.saved_store import is_store
 from kvshim.store.exchange.archives import is_archive, unpack
 from kvshim.store.exchange.buckets import InvalidEtcdFile

@@ -14,6 +14,7 @@ from kvshim.base.types import KeyValue, LeaseID, Revision
 from kvshim.node.importing.options import ImportChecks, ImportOptions, ImportReport
 from kvshim.store.backend.kine import KineDatabase, KineRow
 from kvshim.store.bbolt.reader import BboltFile
+from kvshim.store.exchange.etcd_dir import unconfirmed_revision
 from kvshim.store.exchange.load import IMPORTED_REVISION, load_etcd_file, load_present, summary
 from kvshim.store.exchange.second_read import compare_etcd_file, compare_present
 from kvshim.store.mvcc.revision_jump import first_revision, skip_revisions
@@ -51,12 +52,18 @@ class Importer:
 
     def warn(self, warning: str) -> None:
         """Raises `KvshimError` if the import is strict."""
-        self.warnings.append(self.options.tolerate(warning))
+        self.warnings += self.options.tolerate([warning])
 
     def load_etcd(self, file: BboltFile) -> None:
         self._read_at = time.monotonic()
         with self.options.progress("Importing") as advance:
             load_etcd_file(file, self.store, lambda _: advance(file.pages_read, file.pages))
+        if self.store.revision <= unconfirmed_revision(file):
+            self.warn(
+                "the snapshot was saved without a quorum, so it may lack acknowledged writes after"
+                f" revision {self.store.revision}: if you can, start a majority of the members, and"
+                " save another one"
+            )
         if self.options.checks is not ImportChecks.NONE:
             file.pages_read = 0
             with self.options.progress("Comparing") as advance:

@@ -21,6 +21,7 @@ from kvshim.base.errors import StartupError
 from kvshim.base.text import utc
 from kvshim.config import Config
 from kvshim.node.importing.earlier_data import EarlierData
+from kvshim.node.importing.options import ACCEPT_MISSING_WRITES
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.backend.member_file import Began
 from kvshim.store.exchange.etcd_folder import EtcdFolder
@@ -143,10 +144,12 @@ def _figures(data: EarlierData | EtcdFolder) -> str:
 
 
 def _conversion(found: FoundData, machine: Machine, *options: str) -> list[Step]:
+    may_lag = found.has_others and not found.etcd.is_restored
+    if may_lag:
+        options = (*options, ACCEPT_MISSING_WRITES)
     if found.rival:
         source = ["--from", f"{machine.data_dir}/{found.etcd.path.name}", *options]
         return machine.restore(source, "convert etcd's data", "the writes that this data lacks")
-    may_lag = found.has_others and not found.etcd.is_restored
     loses = "any write that only other members have" if may_lag else ""
     return [etcd_steps.convert(machine, *options, loses=loses)]
 

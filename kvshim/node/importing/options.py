@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from kvshim.base.advice import finding_and_steps
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress, no_progress
 from kvshim.store.exchange.load import LoadedStore
+
+ACCEPT_MISSING_WRITES: Final = "--accept-missing-writes"
 
 
 class ImportChecks(enum.Enum):
@@ -19,14 +23,14 @@ class ImportChecks(enum.Enum):
     TRIAL = enum.auto()
     """Compare with a second read. The source may be in use."""
     WARN = enum.auto()
-    """Watch a live source for writers."""
+    """Watch a live source for writers. Missing writes are accepted, with a warning."""
     STRICT = enum.auto()
     """Watch for longer, and fail on any warning."""
 
 
 @dataclass(frozen=True, slots=True)
 class ImportOptions:
-    checks: ImportChecks = ImportChecks.WARN
+    checks: ImportChecks = ImportChecks.STRICT
     bump_revision: int | None = None
     """None derives the amount from the clock."""
     skip_hash_check: bool = False
@@ -36,15 +40,17 @@ class ImportOptions:
     """The revision of the data that the import replaces."""
     loss_option: str = "--accept-lost-entries"
     """How the running command spells `accept_lost_entries`."""
+    can_accept: bool = True
+    """Whether the running command has the option `ACCEPT_MISSING_WRITES`."""
 
-    def tolerate(self, warning: str) -> str:
-        """Return the warning, or raise it as a `KvshimError` if the import is strict."""
-        if self.checks is ImportChecks.STRICT:
-            finding, steps = finding_and_steps(warning)
-            raise KvshimError(
-                f"{finding}. Nothing was imported; to accept this risk, omit --strict"
-            ).with_advice(steps)
-        return warning
+    def tolerate(self, warnings: Sequence[str]) -> Sequence[str]:
+        """Return the warnings, or raise them as one `KvshimError` if the import is strict."""
+        if warnings and self.checks is ImportChecks.STRICT:
+            findings, advice = zip(*map(finding_and_steps, warnings), strict=True)
+            finding, steps = "; ".join(findings), [step for steps in advice for step in steps]
+            way_on = f"; to accept that loss, pass {ACCEPT_MISSING_WRITES}" * self.can_accept
+            raise KvshimError(f"{finding}. Nothing was imported{way_on}").with_advice(steps)
+        return warnings
 
 
 @dataclass(frozen=True, slots=True)

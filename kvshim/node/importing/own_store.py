@@ -84,9 +84,12 @@ def _check_complete(source: Path, name: Path, importer: Importer) -> None:
         return  # the price of the salvage has said so
     try:
         check_log_beside(source, store)
-    except KvshimError:
+    except KvshimError as error:
         if not accepts_loss:
-            raise
+            raise KvshimError(
+                f"{error.finding}. To import {name} without the writes that are only in its log,"
+                f" pass {importer.options.loss_option}"
+            ).with_advice(error.steps) from error
         importer.warnings.append(
             f"left out the entries after {store.applied_index}: only the log next to"
             f" {source} had them"

@@ -44,13 +44,13 @@ def store_to_export(directory: DataDir) -> Iterator[Store]:
 
 
 def write_snapshot(
-    store: Store, path: Path, advance: Callable[[int, int], None]
+    store: Store, path: Path, advance: Callable[[int, int], None], *, may_lack_writes: bool
 ) -> tuple[int, int]:
     """Return the snapshot's length and revision. Raises `OSError`, and then leaves no file."""
     part = path.with_name(path.name + ".part")
     try:
         with create_private(part) as file:
-            export = Export(store, file)
+            export = Export(store, file, may_lack_writes=may_lack_writes)
             total = store.backend.bytes_in_use
             while export.step():
                 advance(file.tell(), total)

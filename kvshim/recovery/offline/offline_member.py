@@ -207,10 +207,7 @@ def check_log_beside(path: Path, store: Store) -> None:
             return  # already reported; without its WAL the log points to reused space
         if _has_all_of_a_clean_stop(path, store, recorded):
             return
-        raise StartupError(
-            f"{error}; or, to import the store without the writes that are only in the log, copy "
-            f"{path.name} and {wal_of(path).name} to another directory and import that copy"
-        ) from error
+        raise StartupError(str(error)) from error
 
 
 def _has_all_of_a_clean_stop(path: Path, store: Store, recorded: MemberNote) -> bool:

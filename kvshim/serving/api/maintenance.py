@@ -152,7 +152,8 @@ class MaintenanceService:
         self, _request: rpc_pb2.SnapshotRequest, call: Call
     ) -> AsyncIterator[rpc_pb2.SnapshotResponse]:
         """This member's store as etcd's database file. The last message has its SHA-256."""
-        async with aclosing(self._snapshots.send(SNAPSHOT_PIECE_BYTES, call.peer)) as pieces:
+        sent = self._snapshots.send(SNAPSHOT_PIECE_BYTES, call.peer, call.deadline_seconds())
+        async with aclosing(sent) as pieces:
             async for blob, remaining in pieces:
                 yield rpc_pb2.SnapshotResponse(
                     remaining_bytes=remaining,

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import math
 import os
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
@@ -43,8 +44,8 @@ SNAPSHOTS_MAX: Final = 2
 STALL_SECONDS_MAX: Final = 60.0
 """A client that reads nothing for this long loses its snapshot, which frees the disk space."""
 
-CATCH_UP_SECONDS_MAX: Final = 2.0
-"""Longer than an election, and well below the 5 s that etcdctl gives most commands."""
+CATCH_UP_SECONDS_MAX: Final = 7.0
+"""As long as any request waits by default, since a snapshot that is not confirmed gets a mark."""
 
 FREE_BYTES_MIN: Final = 64 << 20
 """Free space that snapshots leave for the store: a full disk stops the node."""
@@ -76,7 +77,9 @@ class Snapshots:
         self._on_sent = on_sent
         self._slots = asyncio.Semaphore(SNAPSHOTS_MAX)
 
-    async def send(self, piece_bytes: int, to: str) -> AsyncGenerator[tuple[bytes, int], None]:
+    async def send(
+        self, piece_bytes: int, to: str, deadline_seconds: float | None = None
+    ) -> AsyncGenerator[tuple[bytes, int], None]:
         """Yield pieces, each with the number of bytes after it.
 
         The last one is the SHA-256 of all. A client that receives all of them has a backup, which
@@ -87,10 +90,10 @@ class Snapshots:
         file: _TemporaryFile | None = None
         try:
             began = time.monotonic()
-            may_lack = not await self._catch_up()
+            may_lack = not await self._catch_up(deadline_seconds or math.inf)
             handle, folder = await self._reader.on_thread(self._new_file)
             file = _TemporaryFile(handle, self._reader, self._ended)
-            length, revision = await self._write(file, folder)
+            length, revision = await self._write(file, folder, may_lack_writes=may_lack)
             self._logger.info(LogEvent.SNAPSHOT_SENDING, bytes=length, revision=revision)
             if may_lack:
                 self._logger.warn(LogEvent.SNAPSHOT_UNCONFIRMED, revision=revision)
@@ -120,13 +123,14 @@ class Snapshots:
             else:
                 file.close()
 
-    async def _catch_up(self) -> bool:
+    async def _catch_up(self, deadline_seconds: float) -> bool:
         """Wait for all acknowledged writes. False if no quorum confirms in time that they are here.
 
-        The snapshot is sent either way, as in etcd: it may be the last copy of a lost cluster.
+        The snapshot is sent either way, as in etcd: it may be the last copy of a lost cluster. So
+        half of the client's time is left for sending it.
         """
         with suppress(RequestError, TimeoutError):
-            async with asyncio.timeout(CATCH_UP_SECONDS_MAX):
+            async with asyncio.timeout(min(CATCH_UP_SECONDS_MAX, deadline_seconds / 2)):
                 await self._reader.confirmed()
                 return True
         return False
@@ -141,8 +145,10 @@ class Snapshots:
         self._check_disk_space(folder, self._store_bytes())
         return tempfile.TemporaryFile(dir=folder), folder
 
-    async def _write(self, file: _TemporaryFile, folder: Path) -> tuple[int, int]:
-        export = Export(self._store, file.handle)
+    async def _write(
+        self, file: _TemporaryFile, folder: Path, *, may_lack_writes: bool
+    ) -> tuple[int, int]:
+        export = Export(self._store, file.handle, may_lack_writes=may_lack_writes)
 
         def step() -> bool:
             more = export.step()

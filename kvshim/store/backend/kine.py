@@ -6,8 +6,6 @@ connection.
 
 from __future__ import annotations
 
-import os
-import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,7 +14,6 @@ from typing import Final, NamedTuple, Self
 import apsw
 
 from kvshim.base.errors import StorageError
-from kvshim.store.backend.files import side_files
 from kvshim.store.backend.saved_store import opened_saved
 
 KINE_APPLICATION: Final = "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = 'kine'"
@@ -42,10 +39,6 @@ PRESENT_ROWS: Final = f"""SELECT CAST(k.name AS BLOB), CAST(k.value AS BLOB), {N
 COUNT_PRESENT: Final = f"SELECT count(*) {_PRESENT}"
 
 NEWEST: Final = "SELECT coalesce(max(id), 1) FROM kine"
-
-_WAL_HEADER: Final = struct.Struct(">16xII8x")  # two salts
-_WAL_FRAME: Final = struct.Struct(">4xIII8x")  # a size if it commits, and the salts
-_WAL_INDEX: Final = struct.Struct("=16xI")  # the number of valid frames
 
 
 class KineRow(NamedTuple):
@@ -89,35 +82,6 @@ class KineDatabase:
         """The present keys, by revision."""
         for key, value, mod, create, lease in self._db.execute(PRESENT_ROWS):
             yield KineRow(key, value or b"", mod, create, lease)
-
-
-def has_damaged_wal(path: Path) -> bool:
-    """True if SQLite's last read ignored several commits, as it does after a bad checksum.
-
-    One ignored commit may be an unfinished write. No connection of this process may be open, since
-    closing the files would release its locks.
-    """
-    wal_path, index_path, _ = side_files(path)
-    if not os.access(index_path, os.W_OK):  # SQLite could not record what it has read
-        return False
-    try:
-        with path.open("rb") as database, wal_path.open("rb", buffering=0) as wal:
-            page_bytes = int.from_bytes(database.read(18)[16:], "big")
-            frame_bytes = _WAL_FRAME.size + (1 << 16 if page_bytes == 1 else page_bytes)
-            header = wal.read(_WAL_HEADER.size)
-            salts, commits = _WAL_HEADER.unpack(header), []
-            for number in range((wal_path.stat().st_size - len(header)) // frame_bytes):
-                wal.seek(len(header) + number * frame_bytes)
-                size, first, second = _WAL_FRAME.unpack(wal.read(_WAL_FRAME.size))
-                if size and (first == salts[0] or second == salts[1]):
-                    commits.append(number)
-            (valid,) = _WAL_INDEX.unpack_from(index_path.read_bytes())
-            wal.seek(0)
-            return (
-                sum(number >= valid for number in commits) > 1 and wal.read(len(header)) == header
-            )
-    except (OSError, struct.error):  # no WAL, or a running kine has just truncated it
-        return False
 
 
 def _number(db: apsw.Connection, statement: str) -> int:

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 import apsw
 
+from kvshim.base.errors import StorageError, os_errors_as
 from kvshim.store.backend.files import FRAME_HEADER_BYTES, WAL_HEADER_BYTES, wal_of
 from kvshim.store.backend.options import BackendOptions
 from kvshim.store.backend.session import storage_error
@@ -20,6 +21,8 @@ from raft.storage.database import has_content
 
 _PAGE_SIZES: Final = {1 << bits: 1 << bits for bits in range(9, 16)} | {1: 1 << 16}
 _WAL_BYTE_ORDERS: Final = {b"\x37\x7f\x06\x82": "<", b"\x37\x7f\x06\x83": ">"}
+_FRAME_HEADER: Final = struct.Struct(">II8sII")
+"""The page's number, the database's pages if the frame commits, two salts, and the checksum."""
 _ROOT_IN_POINTER_MAP: Final = b"\x01\0\0\0\0"
 FIRST_ROOT: Final = 3
 """With `auto_vacuum`, all root pages directly follow the schema and the first pointer map."""
@@ -97,11 +100,50 @@ def _valid_frames(wal: apsw.VFSFile, page_size: int) -> Iterator[tuple[int, int,
     frame_bytes = FRAME_HEADER_BYTES + page_size
     for offset in range(WAL_HEADER_BYTES, wal.xFileSize() - frame_bytes + 1, frame_bytes):
         frame = _read(wal, frame_bytes, offset)
-        number, count, salts, *stored = struct.unpack_from(">II8sII", frame)
+        number, count, salts, *stored = _FRAME_HEADER.unpack_from(frame)
         sums = _checksum(order, frame[:8] + frame[FRAME_HEADER_BYTES:], sums)
         if salts != header[16:24] or tuple(stored) != sums:
             return
         yield number, offset + FRAME_HEADER_BYTES, count
+
+
+def has_damaged_wal(path: Path) -> bool:
+    """True if damage makes SQLite ignore commits in a database's WAL. Raises `StorageError`.
+
+    SQLite takes the first bad checksum for the end of the WAL, and reports nothing. One commit from
+    there on may be an unfinished write, but two are not. A running writer can make one reading look
+    damaged, so a second reading must fail at the same place.
+    """
+    wal = wal_of(path)
+    with os_errors_as(StorageError, f"cannot read {wal}"), suppress(FileNotFoundError):
+        damage = _wal_damage(wal)
+        return damage is not None and damage == _wal_damage(wal)
+    return False
+
+
+def _wal_damage(path: Path) -> tuple[bytes, int] | None:
+    """The WAL's header and the offset of the damage. SQLite never locks this file."""
+    with path.open("rb") as wal:
+        header = wal.read(WAL_HEADER_BYTES)
+        if not wal.peek(1):
+            return None
+        order = _WAL_BYTE_ORDERS.get(header[:4])
+        sums = struct.unpack(">II", header[24:])
+        if order is None or sums != _checksum(order, header[:24], (0, 0)):
+            return header, 0  # it was synced before the first frame, so it cannot be torn
+        frame_bytes = FRAME_HEADER_BYTES + int.from_bytes(header[8:12])
+        bad_at = ignored = 0
+        while len(frame := wal.read(frame_bytes)) == frame_bytes:
+            _, commits, salts, *stored = _FRAME_HEADER.unpack_from(frame)
+            if not bad_at:
+                sums = _checksum(order, frame[:8] + frame[FRAME_HEADER_BYTES:], sums)
+                if salts == header[16:24] and tuple(stored) == sums:
+                    continue
+                bad_at = wal.tell() - frame_bytes
+            # Frames from before the WAL's last restart differ in both salts.
+            if commits and (salts[:4] == header[16:20] or salts[4:] == header[20:24]):
+                ignored += 1
+        return (header, bad_at) if ignored > 1 else None
 
 
 def _checksum(order: str, data: bytes, sums: tuple[int, int]) -> tuple[int, int]:

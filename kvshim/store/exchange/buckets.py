@@ -37,6 +37,10 @@ CONSISTENT_INDEX: Final = b"consistent_index"
 FINISHED_COMPACTION: Final = b"finishedCompactRev"
 SCHEDULED_COMPACTION: Final = b"scheduledCompactRev"
 TERM: Final = b"term"
+UNCONFIRMED: Final = b"kvshimUnconfirmedRevision"
+"""kvshim's only addition: the revision of a snapshot that may lack acknowledged writes. etcd
+ignores the key but keeps it, so it says nothing about a file with a later revision.
+"""
 
 STORAGE_VERSION: Final = "3.6.0"
 """The etcd version that a file requires. The file has nothing newer, so 3.6 accepts it, and 3.7

@@ -23,6 +23,7 @@ from kvshim.store.exchange.buckets import (
     MEMBERS,
     META,
     TERM,
+    UNCONFIRMED,
     InvalidEtcdFile,
     parse_number,
 )
@@ -77,6 +78,11 @@ def store_of(path: Path) -> Path:
 def records_every_entry(file: BboltFile) -> bool:
     """False before etcd 3.5, which saves no term, and its index only with a change of a key."""
     return TERM in dict(file.bucket(META))
+
+
+def unconfirmed_revision(file: BboltFile) -> int:
+    """The revision at which kvshim has marked this file, or the snapshot behind it; otherwise 0."""
+    return parse_number(dict(file.bucket(META)).get(UNCONFIRMED))
 
 
 def has_digest(path: Path) -> bool:

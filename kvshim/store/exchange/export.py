@@ -47,10 +47,14 @@ class _State:
 
 
 class Export:
-    """Call `step` until it returns False, and `close` in any case."""
+    """Call `step` until it returns False, and `close` in any case.
 
-    def __init__(self, store: Store, file: BinaryIO) -> None:
+    If the store `may_lack_writes`, the file gets a mark, which an import refuses.
+    """
+
+    def __init__(self, store: Store, file: BinaryIO, *, may_lack_writes: bool = False) -> None:
         self._store = store
+        self._may_lack_writes = may_lack_writes
         self._writer = BboltWriter(file)
         self._state: _State | None = None
         self._after_id = 0
@@ -67,7 +71,7 @@ class Export:
         self._store.retained_revisions.renew(self._retained)
         with self._store.read() as view:
             if self._state is None:
-                self._state = _read_state(view)
+                self._state = _read_state(view, may_lack_writes=self._may_lack_writes)
                 self._begin(self._state)
             state = self._state
             _check_not_compacted(view, state.compact_revision)
@@ -135,7 +139,7 @@ def _check_not_compacted(view: ReadView, compact_revision: Revision) -> None:
         raise RevisionCompacted
 
 
-def _read_state(view: ReadView) -> _State:
+def _read_state(view: ReadView, *, may_lack_writes: bool) -> _State:
     ((revision, compact_revision, index, term, *_),) = view.rows(schema.READ_STATE, ())
     auth = view.auth()
     meta = buckets.meta_pairs(
@@ -145,6 +149,8 @@ def _read_state(view: ReadView) -> _State:
         membership=membership_of(view),
         version=buckets.STORAGE_VERSION,
     )
+    if may_lack_writes:
+        meta = sorted([*meta, (buckets.UNCONFIRMED, buckets.number(revision))])
     leading = [
         (buckets.ALARM, buckets.alarm_pairs(view.alarms())),
         (buckets.AUTH, buckets.auth_pairs(auth, FIRST_REVISION)),

@@ -24,6 +24,7 @@ from kvshim.store.backend import kept_files
 from kvshim.store.backend.datadir import DataDir
 from tests.node.startup.starting import contents
 from tests.support.backups import Source, content
+from tests.support.importing import ACCEPT, instant_watch
 from tests.support.messages import pattern, wording
 from tests.support.terminal import command_in, commands_in, paste_all, restore_in
 
@@ -82,11 +83,14 @@ def test_import_of_backups_names_the_restore(nas, tmp_path):
         assert commands_in(str(refusal.value)) == [expected]
 
 
-def test_import_of_a_stale_store_names_the_newer_backups(nas, tmp_path, capsys):
+@pytest.mark.parametrize(("command", "option"), [(import_data, ""), (restore, "--from=")])
+def test_import_of_a_stale_store_names_the_newer_backups(nas, tmp_path, capsys, command, option):
     NodeSetup(backup_to=str(nas)).record(tmp_path / "stale")
-    with pytest.raises(KvshimError, match="--strict"):
-        import_data.run(["--strict", f"{tmp_path}/stale/kv-1.db", f"--data-dir={tmp_path}/data"])
-    import_data.run([f"{tmp_path}/stale/kv-1.db", f"--data-dir={tmp_path}/data"])
+    arguments = [f"{option}{tmp_path}/stale/kv-1.db", f"--data-dir={tmp_path}/data"]
+    with pytest.raises(KvshimError, match=f"backups.*{ACCEPT}"):
+        command.run(arguments)
+    with instant_watch():
+        command.run([*arguments, ACCEPT])
     written = keys_in(tmp_path / "source")
     assert keys_in(tmp_path / "data") != written
 
@@ -152,7 +156,8 @@ def test_interrupted_replacement_starts_no_node_and_can_be_repeated(nas, tmp_pat
     assert allowed > 5
 
 
-def test_restore_of_a_store_behind_its_backups_advises_a_comparison(nas, tmp_path, capsys):
+def test_restore_of_a_store_behind_its_backups_advises_a_comparison(nas, tmp_path):
     NodeSetup(backup_to=str(nas)).record(tmp_path / "stale")
-    restore.run([f"--from={tmp_path}/stale/kv-1.db", f"--data-dir={tmp_path}/data"])
-    assert commands_in(capsys.readouterr().err) == [f"kvshim recover --data-dir {tmp_path}/stale"]
+    with pytest.raises(KvshimError) as refusal:
+        restore.run([f"--from={tmp_path}/stale/kv-1.db", f"--data-dir={tmp_path}/data"])
+    assert commands_in(str(refusal.value)) == [f"kvshim recover --data-dir {tmp_path}/stale"]

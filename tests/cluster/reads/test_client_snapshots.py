@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
@@ -25,7 +26,8 @@ from kvshim.store.exchange.export import Export
 from kvshim.store.mvcc.store import Store
 from tests.store.exchange.support import change, open_store, versions
 from tests.support.fake_log import Log
-from tests.support.messages import pattern, wording
+from tests.support.importing import try_import
+from tests.support.messages import pattern, says, wording
 from tests.support.waiting import async_wait_until
 
 pytestmark = pytest.mark.tiny_limits
@@ -36,6 +38,8 @@ PIECE_BYTES = 1000
 class Lines:
     def info(self, event: object, **_: object) -> None:
         pass
+
+    warn = info
 
 
 @pytest.fixture
@@ -192,3 +196,24 @@ async def test_snapshot_ends_before_the_disk_is_full(
         await anext(pieces)
     assert looks == 4
     await wait_open(directory, 0)
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(
+    ("quorum_after", "deadline", "is_marked"),
+    [(6.9, None, False), (7.1, None, True), (2.4, 5.0, False), (2.6, 5.0, True)],
+)
+async def test_snapshot_is_marked_unless_a_quorum_confirms_it_in_time(
+    store: Store, directory: Path, quorum_after: float, deadline: float | None, is_marked: bool
+):
+    async def on_thread(function):
+        return function()
+
+    reader = SimpleNamespace(confirmed=lambda: asyncio.sleep(quorum_after), on_thread=on_thread)
+    snapshots = Snapshots(store, reader, directory, lambda: 0, cast("Logger", Lines()))
+    pieces = [piece async for piece, _ in snapshots.send(PIECE_BYTES, "me", deadline)]
+    (file := directory / "s.db").write_bytes(b"".join(pieces))
+
+    done = try_import(directory / "new", file)
+    assert (done.keys is None) is is_marked
+    assert says(done.stderr, wording("import.snapshot_unconfirmed", revision=101)) is is_marked

@@ -15,12 +15,12 @@ from tests.support.dqlite import (
     sample,
     write_member,
 )
-from tests.support.importing import try_import
+from tests.support.importing import ACCEPT, try_import
 from tests.support.messages import says, wording
 
 pytestmark = pytest.mark.tiny_limits
 
-STRICT, ACCEPT = "--strict", "--accept-lost-entries"
+LOST_ENTRIES = "--accept-lost-entries"
 
 
 def member(top: Path, number: int, keys: int, voters=(1, 2, 3), **options) -> Path:
@@ -39,7 +39,7 @@ def damaged(top: Path, number: int, voters=(1, 2, 3)) -> Path:
 @pytest.mark.parametrize("kind", ["stopped", "killed", "archive"])
 def test_import_of_real_files_has_every_key(kind, tmp_path):
     source = DBCTL_BACKUP if kind == "archive" else sample(kind, tmp_path)
-    done = try_import(tmp_path / "new", source, STRICT)
+    done = try_import(tmp_path / "new", source)
     assert done.stderr == ""
     assert {key: hashlib.sha256(value).hexdigest() for key, value in done.keys.items()} == {
         key: digest for key, (digest, *_) in expected().items()
@@ -48,17 +48,17 @@ def test_import_of_real_files_has_every_key(kind, tmp_path):
     assert says(done.stdout, wording("import.revision_can_be_kept")) is (kind != "archive")
 
 
-@pytest.mark.parametrize("flags", [["--bump-revision=0"], ["--bump-revision=1000", STRICT]])
+@pytest.mark.parametrize("flags", [["--bump-revision=0"], ["--bump-revision=1000"]])
 def test_import_of_an_archive_must_raise_the_revision(flags, tmp_path):
     done = try_import(tmp_path / "new", DBCTL_BACKUP, *flags)
     assert done.keys is None
     assert says(done.stderr, wording("import.needs_bump"))
 
 
-def test_import_of_one_dqlite_member_warns(tmp_path):
+def test_import_of_one_dqlite_member_needs_consent(tmp_path):
     source = member(tmp_path, 1, 10)
-    assert try_import(tmp_path / "new", source, STRICT).keys is None
-    done = try_import(tmp_path / "new", source)
+    assert try_import(tmp_path / "new", source).keys is None
+    done = try_import(tmp_path / "new", source, ACCEPT)
     assert len(done.keys) == 10
     assert says(done.stderr, wording("import.minority", given=1, voters=3))
     assert says(done.stderr, wording("import.log_ends", end="entry 12 of term 1"))
@@ -68,7 +68,7 @@ def test_import_of_one_dqlite_member_warns(tmp_path):
 def test_import_takes_the_dqlite_member_with_the_later_term(step, tmp_path):
     *log, last = history(12, (1, 2, 3))
     newest = write_member(tmp_path / "m2", [*log, replace(last, term=2)], member=2)
-    done = try_import(tmp_path / "new", STRICT, *[newest, member(tmp_path, 1, 20)][::step])
+    done = try_import(tmp_path / "new", *[newest, member(tmp_path, 1, 20)][::step])
     assert (done.stderr, len(done.keys)) == ("", 10)
 
 
@@ -77,11 +77,11 @@ def test_import_needs_no_flag_for_damage_outside_a_majority(tmp_path):
     refused = try_import(tmp_path / "new", stale, broken)
     assert refused.keys is None
     assert says(refused.stderr, wording("import.entries_refused", saved=12))
-    assert len(try_import(tmp_path / "new", STRICT, stale, whole, broken).keys) == 20
+    assert len(try_import(tmp_path / "new", stale, whole, broken).keys) == 20
     flip_bit(broken / closed_name(1, 7), 20)
-    assert len(try_import(tmp_path / "again", STRICT, stale, whole, broken).keys) == 20
-    assert try_import(tmp_path / "none", STRICT, stale, broken).keys is None
-    assert try_import(tmp_path / "none", ACCEPT, broken).keys is None
+    assert len(try_import(tmp_path / "again", stale, whole, broken).keys) == 20
+    assert try_import(tmp_path / "none", stale, broken).keys is None
+    assert try_import(tmp_path / "none", LOST_ENTRIES, broken).keys is None
 
 
 def test_import_rescues_a_damaged_single_member_with_the_flag(tmp_path):
@@ -91,7 +91,7 @@ def test_import_rescues_a_damaged_single_member_with_the_flag(tmp_path):
     assert says(
         refused.stderr, wording("import.entries_refused", option="--accept-lost-entries", saved=7)
     )
-    done = try_import(tmp_path / "new", source, STRICT, ACCEPT)
+    done = try_import(tmp_path / "new", source, LOST_ENTRIES)
     assert len(done.keys) == 5
     assert says(done.stderr, wording("import.entries_lost", saved=7))
 
@@ -103,7 +103,7 @@ def test_import_refuses_members_of_two_dqlite_clusters(tmp_path):
 
 def test_import_watches_dqlite_directories(tmp_path):
     sources = member(tmp_path, 1, 10), member(tmp_path, 2, 20)
-    done = try_import(tmp_path / "new", STRICT, *sources, meanwhile=(sources[0] / "open-1").touch)
+    done = try_import(tmp_path / "new", *sources, meanwhile=(sources[0] / "open-1").touch)
     assert (done.keys, done.watched_seconds) == (None, 12)
     assert says(done.stderr, wording("import.source_changed"))
 
@@ -114,13 +114,11 @@ def test_import_knows_a_member_without_its_certificate_by_the_voters(tmp_path):
         (path / "cluster.crt").unlink()
     first = member(tmp_path, 1, 10)
     assert "cluster.crt" in try_import(tmp_path / "new", first, foreign).stderr
-    assert len(try_import(tmp_path / "new", STRICT, first, own).keys) == 20
+    assert len(try_import(tmp_path / "new", first, own).keys) == 20
 
 
 def test_import_skips_a_wiped_member(tmp_path):
     (wiped := tmp_path / "wiped").mkdir()
-    done = try_import(
-        tmp_path / "new", STRICT, wiped, member(tmp_path, 1, 10), member(tmp_path, 2, 20)
-    )
+    done = try_import(tmp_path / "new", wiped, member(tmp_path, 1, 10), member(tmp_path, 2, 20))
     assert len(done.keys) == 20
     assert str(wiped) in done.stdout

@@ -10,7 +10,7 @@ from kvshim.pb.kvshim import member_pb2 as pb
 from kvshim.store.apply.role_numbers import apply_role_numbers, role_numbers_of
 from tests.recovery.data_dirs import Life
 from tests.store.exchange.support import change, open_store
-from tests.support.importing import try_import
+from tests.support.importing import instant_watch, try_import
 from tests.support.messages import says, wording
 
 
@@ -18,9 +18,9 @@ def test_import_watches_an_open_store(tmp_path):
     path = tmp_path / "kv-1.db"
     with closing(open_store(path)) as store:
         change(store, (b"a", b"1"))
-        assert try_import(tmp_path / "idle", path, "--strict").keys == {b"a": b"1"}
+        assert try_import(tmp_path / "idle", path).keys == {b"a": b"1"}
         done = try_import(tmp_path / "busy", path, meanwhile=lambda: change(store, (b"a", b"2")))
-    assert done.keys == {b"a": b"1"}
+    assert done.keys is None
     assert says(done.stderr, wording("import.source_changed"))
 
 
@@ -32,7 +32,8 @@ async def test_restored_store_keeps_the_numbers_of_voters_and_standbys(tmp_path)
         with store.write() as batch:
             apply_role_numbers(batch, numbers)
 
-    assert restore.run([f"--from={tmp_path / 'kv-1.db'}", f"--data-dir={tmp_path / 'new'}"]) == 0
+    with instant_watch():
+        assert not restore.run([f"--from={tmp_path}/kv-1.db", f"--data-dir={tmp_path}/new"])
 
     life = await Life.begin(tmp_path / "new")
     try:

@@ -24,6 +24,7 @@ from raft.storage.log_storage import LogStorage
 from raft.storage.summary import summarize
 from tests.recovery.data_dirs import Life
 from tests.store.exchange.support import open_store
+from tests.support.importing import ACCEPT, instant_watch
 
 FLAGS = ("--name=a", "--initial-advertise-peer-urls=http://10.0.0.1:2380")
 RUN = HardState(Term(2), MemberId(0), Index(1))
@@ -50,7 +51,9 @@ async def begin(path: Path, *flags: str, runs: bool = False) -> Formation:
 
 
 def import_store(source: Path, target: Path) -> Path:
-    assert import_data.run([str(source), f"--data-dir={target}"]) == 0
+    """The store need not have its log beside it."""
+    with instant_watch():
+        assert import_data.run([str(source), ACCEPT, f"--data-dir={target}"]) == 0
     return target / "kv-1.db"
 
 

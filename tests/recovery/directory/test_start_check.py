@@ -28,6 +28,7 @@ from kvshim.store.backend.member_file import read_member
 from kvshim.store.mvcc.store import Store
 from raft.storage.summary import summarize
 from tests.recovery.data_dirs import KEYS, KINDS, Life, Made, formed
+from tests.support.importing import ACCEPT, try_import
 from tests.support.messages import pattern, says, wording
 from tests.support.terminal import paste_all, restore_in
 
@@ -292,7 +293,7 @@ async def test_log_without_its_wal_is_recovered_with_what_the_store_has(
         with pytest.raises(StartupError, match=pattern(LOST_WAL)):
             await Life.begin(path)
     new = tmp_path / "new"
-    assert import_data([str(path / "kv-1.db"), "--data-dir", str(new)]) == 0
+    assert try_import(new, path / "kv-1.db", ACCEPT).keys
     assert await outcome(new, (), KEYS) == ALL_DATA
     assert recover([*arguments, "--yes"]) == 0
     assert await outcome(path, (), KEYS) == ALL_DATA
@@ -331,7 +332,7 @@ async def test_store_of_a_clean_stop_is_imported_beside_a_damaged_log(
     with pytest.raises(KvshimError, match=pattern(IMPORT)):
         recover(["--from-this-node", "--yes", "--data-dir", str(path)])
     new = tmp_path / "new"
-    assert import_data([str(path / "kv-1.db"), "--data-dir", str(new)]) == 0
+    assert try_import(new, path / "kv-1.db", ACCEPT).keys
     assert await outcome(new, (), KEYS) == ALL_DATA
 
 
@@ -345,8 +346,8 @@ async def test_store_is_imported_beside_damaged_entries_only_after_a_clean_stop(
     for path in (clean, killed):
         (path / "raft.db-entries").write_bytes(b"")
     with pytest.raises(KvshimError, match=pattern(wording("export.unclean_stop_import_instead"))):
-        import_data([str(killed / "kv-1.db"), "--data-dir", str(tmp_path / "new")])
-    assert import_data([str(clean / "kv-1.db"), "--data-dir", str(tmp_path / "new")]) == 0
+        import_data([str(killed / "kv-1.db"), ACCEPT, "--data-dir", str(tmp_path / "new")])
+    assert try_import(tmp_path / "new", clean / "kv-1.db", ACCEPT).keys
     assert await outcome(tmp_path / "new", (), KEYS) == ALL_DATA
 
 

@@ -30,6 +30,7 @@ from tests.config.helpers import config_of
 from tests.pki.cluster import KeptLines
 from tests.recovery import data_dirs
 from tests.support.backups import Source
+from tests.support.importing import ACCEPT
 from tests.support.messages import pattern, says, wording
 from tests.support.terminal import paste
 
@@ -57,7 +58,7 @@ def run_recover(made, *options):
 
 def run_restore(made, *options):
     where = f"--from={made.early}/kv-1.db", f"--data-dir={made.clean}"
-    return restore.run([*where, "--replace", *options])
+    return restore.run([*where, "--replace", ACCEPT, *options])
 
 
 def break_dns(monkeypatch, code, before=lambda: None):

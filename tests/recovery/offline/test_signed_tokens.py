@@ -10,6 +10,7 @@ from tests.serving.api.errors import refused
 from tests.serving.api.users import OLD_REVISION, ROOT_PASSWORD, UserClient, add_root, auth, login
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
+from tests.support.importing import instant_watch
 
 
 @pytest.mark.long
@@ -26,7 +27,8 @@ def test_signed_token_does_not_outlast_its_cluster(tmp_path, command):
         data_dir = f"--data-dir={node.data_dir}"
         if command == "import":
             old = shutil.move(node.data_dir, tmp_path / "old")
-            assert import_data.run([f"{old}/kv-1.db", data_dir]) == 0
+            with instant_watch():
+                assert import_data.run([f"{old}/kv-1.db", data_dir]) == 0
         else:
             assert recover.run(["--from-this-node", "--new-ca", "--yes", data_dir]) == 0
         node.start()

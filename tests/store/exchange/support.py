@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterable
+from contextlib import closing
 from pathlib import Path
 
 from kvshim.base.types import KeyRange, LeaseID, Revision
 from kvshim.pb.etcd.kv_pb2 import KeyValue
+from kvshim.recovery.offline.offline_export import write_snapshot
 from kvshim.store.backend.backend import Backend
 from kvshim.store.bbolt.reader import BboltFile
 from kvshim.store.exchange.buckets import parse_revision_key
@@ -41,6 +43,15 @@ def compact(store: Store, revision: int) -> None:
     """Compact logically only."""
     with store.write() as batch:
         batch.compact(revision)
+
+
+def save_snapshot(path: Path, *keys: bytes, may_lack_writes: bool = False) -> Path:
+    """Write a snapshot with these keys, as etcdctl saves it."""
+    with closing(open_store(path.with_suffix(".store"))) as store:
+        for key in keys:
+            change(store, (key, b"1"))
+        write_snapshot(store, path, lambda *_: None, may_lack_writes=may_lack_writes)
+    return path
 
 
 def export(store: Store, path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from contextlib import closing
 from pathlib import Path
@@ -21,7 +22,7 @@ from kvshim.store.mvcc.store import Store
 from raft.storage.log_storage import LogStorage
 from raft.types import Entry, Index, Term
 from tests.store.exchange.support import change, compact, open_store
-from tests.support.importing import try_import
+from tests.support.importing import ACCEPT, instant_watch, try_import
 from tests.support.messages import pattern, says, wording
 
 TERM = 7
@@ -39,7 +40,11 @@ def fill(store: Store, keys: int = 300) -> None:
 
 
 def imported(source: Path, target: Path) -> Store:
-    assert import_data.run([str(source), "--data-dir", str(target), "--bump-revision=0"]) == 0
+    """These stores have no log beside them."""
+    with instant_watch():
+        assert not import_data.run(
+            [str(source), f"--data-dir={target}", "--bump-revision=0", ACCEPT]
+        )
     return open_store(target / "kv-1.db")
 
 
@@ -176,7 +181,7 @@ def test_export_of_a_killed_node_without_its_last_entries_is_refused(
         ([2], [0xA1], True),
     ],
 )
-def test_export_warns_only_if_a_quorum_exists_without_the_member(
+def test_export_warns_and_marks_only_if_a_quorum_exists_without_the_member(
     killed: Path, capsys, voters, learners, warns
 ) -> None:
     with closing(open_store(killed / "kv-1.db")) as store, store.write() as batch:
@@ -186,19 +191,23 @@ def test_export_warns_only_if_a_quorum_exists_without_the_member(
     printed = capsys.readouterr().out
     assert says(printed, wording("copy.may_lack")) is warns
     assert says(printed, wording("copy.others_ahead")) is warns
+    done = try_import(killed.with_name("new"), killed.with_name("s.db"))
+    assert (done.keys is None) is warns
+    assert says(done.stderr, wording("import.snapshot_unconfirmed")) is warns
 
 
 @pytest.mark.parametrize("known", [{"overtaken": True}, {"forked_members": {2: "advice"}}])
-def test_import_warns_of_another_history(killed: Path, tmp_path: Path, known) -> None:
+def test_import_refuses_another_history(killed: Path, tmp_path: Path, known) -> None:
     write_member(killed, MemberNote(0xC1, 0xA1, generation=1, **known))
     done = try_import(tmp_path / "new", killed / "kv-1.db")
+    assert done.keys is None
     assert says(done.stderr, wording("copy.other_history"))
 
 
-def test_strict_import_of_a_cache_needs_consent(killed: Path, tmp_path: Path) -> None:
+def test_import_of_a_cache_needs_consent(killed: Path, tmp_path: Path) -> None:
     (killed / "raft.db").unlink()
     write_member(killed, MemberNote(0xC1, 0xA1, generation=1, began=Began.CACHE))
-    arguments = tmp_path / "new", killed / "kv-1.db", "--strict"
+    arguments = tmp_path / "new", killed / "kv-1.db"
     assert try_import(*arguments).keys is None
     done = try_import(*arguments, "--accept-lost-entries")
     assert done.keys == {b"a": b"1"}
@@ -209,9 +218,9 @@ def test_copy_of_a_cache_is_known_by_its_content(killed: Path, tmp_path: Path) -
     with closing(open_store(killed / "kv-1.db")) as store, store.write() as batch:
         store_members(batch, ())
     copy = (killed / "kv-1.db").rename(tmp_path / "copy.db")
-    assert says(try_import(tmp_path / "warned", copy).stderr, wording("copy.of_front_end"))
+    assert says(try_import(tmp_path / "refused", copy).stderr, wording("copy.of_front_end"))
     set_aside = copy.rename(tmp_path / "revision-2-1f.db")
-    assert try_import(tmp_path / "new", set_aside, "--strict").keys == {b"a": b"1"}
+    assert try_import(tmp_path / "new", set_aside).keys == {b"a": b"1"}
 
 
 def test_import_of_a_killed_node_without_its_last_entries_is_refused(
@@ -221,9 +230,11 @@ def test_import_of_a_killed_node_without_its_last_entries_is_refused(
         imported(killed / "kv-1.db", tmp_path / "new")
     (killed / "raft.db").write_bytes(b"damage" * 1000)
     with pytest.raises(
-        KvshimError, match=pattern(wording("export.unclean_stop_import_instead", store="kv-1.db"))
+        KvshimError, match=pattern(wording("export.unclean_stop_import_instead", store="…kv-1.db"))
     ):
         imported(killed / "kv-1.db", tmp_path / "new")
+    (option,) = re.findall(r"pass (\S+)", try_import(tmp_path / "new", killed / "kv-1.db").stderr)
+    assert try_import(tmp_path / "advised", killed / "kv-1.db", option).keys == {b"a": b"1"}
     alone = Path(shutil.copy(killed / "kv-1.db", tmp_path))
     imported(alone, tmp_path / "new").close()
 

@@ -7,6 +7,7 @@ import pytest
 
 from kvshim.advice.pod import ChartPod
 from kvshim.backup.layout.names import FULL_BACKUPS, VERIFIED
+from kvshim.serving.transport.client.grpcio_client import Credentials, EtcdSource
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.ports import free_ports
@@ -107,9 +108,10 @@ def test_pods_continue_from_data_that_a_stopped_pod_has_loaded(source, tmp_path)
         pods.exec("db-0", "kvshim backup now")
         pod, names = ChartPod("shop", "db-0"), [member.name for member in pods.members]
         pods.wait_same_revision()
+        with EtcdSource.connected(pods.members[0].client_url, Credentials()) as server:
+            list(server.save_snapshot(tmp_path / "snapshot"))
         pods.members[0].stop()
         pods.run(pod.stop(*names))
-        pods.exec("db-0", f"kvshim export {tmp_path}/snapshot")
         pods.run(pod.delete_volumes("db-0"))
         pods.run(pod.start("db-0"))
         status_with(pods, "--initial-cluster")  # it waits, on an empty store

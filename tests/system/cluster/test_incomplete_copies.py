@@ -6,7 +6,7 @@ import shutil
 
 from kvshim.logs import LogEvent
 from kvshim.serving.transport.client.grpcio_client import Credentials, EtcdSource
-from tests.support.importing import try_import
+from tests.support.importing import ACCEPT, try_import
 from tests.support.messages import says, wording
 from tests.support.terminal import commands_in, steps_in
 from tests.support.waiting import wait_until
@@ -53,9 +53,10 @@ def test_copies_of_a_lone_survivor_warn_until_it_is_recovered(form, tmp_path):
     survivor.stop()
 
     warning = run("export", f"{tmp_path}/short.db", here).stdout
-    assert try_import(tmp_path / "short", tmp_path / "short.db").keys != WRITES
+    assert try_import(tmp_path / "short", tmp_path / "short.db").keys is None
+    assert try_import(tmp_path / "short", tmp_path / "short.db", ACCEPT).keys not in (None, WRITES)
     assert says(warning, MAY_LACK)
-    assert try_import(tmp_path / "strict", store, "--strict").keys is None
+    assert try_import(tmp_path / "strict", store).keys is None
     assert says(run("du", here).stderr, wording("copy.log_is_longer"))
 
     assert commands_in(refusal) == commands_in(warning)
@@ -66,13 +67,17 @@ def test_copies_of_a_lone_survivor_warn_until_it_is_recovered(form, tmp_path):
     assert try_import(tmp_path / "whole", tmp_path / "whole.db").keys == WRITES
 
 
-def test_snapshot_without_a_quorum_is_served_with_a_warning(form, tmp_path):
+def test_snapshot_without_a_quorum_is_served_with_a_mark(form, tmp_path):
     cluster = form(3, "--backend-batch-interval=5m")
     survivor = crash_after_writes(cluster)
     cluster.restart(survivor)
     wait_until(survivor.status, 60, cluster.log_tails)
     save_snapshot(survivor, tmp_path / "short.db")
     assert status_warns(survivor)
+    refused = try_import(tmp_path / "short", tmp_path / "short.db")
+    assert refused.keys is None
+    assert says(refused.stderr, wording("import.snapshot_unconfirmed"))
+    assert try_import(tmp_path / "short", tmp_path / "short.db", ACCEPT).keys not in (None, WRITES)
 
     cluster.restart(next(each for each in cluster.members if each is not survivor))
     cluster.wait_leader()
@@ -82,7 +87,7 @@ def test_snapshot_without_a_quorum_is_served_with_a_warning(form, tmp_path):
     assert survivor.log.read_text().count(LogEvent.SNAPSHOT_UNCONFIRMED) == 1
     (store,) = survivor.data_dir.glob("kv-*.db")
     assert not says(run("du", f"--from={store}").stderr, MAY_LACK)
-    assert try_import(tmp_path / "live", store, "--strict").keys == WRITES
+    assert try_import(tmp_path / "live", store).keys == WRITES
 
 
 def test_store_warns_without_its_log_and_not_after_a_clean_stop(form, tmp_path):
@@ -91,7 +96,7 @@ def test_store_warns_without_its_log_and_not_after_a_clean_stop(form, tmp_path):
     for file in node.data_dir.glob("kv-1.db*"):
         shutil.copy(file, tmp_path)
     alone, store = tmp_path / "kv-1.db", node.data_dir / "kv-1.db"
-    for command in (["du"], ["restore", f"--data-dir={tmp_path}/short"]):
+    for command in (["du"], ["restore", f"--data-dir={tmp_path}/short", ACCEPT]):
         warning = run(*command, f"--from={alone}").stderr
         assert says(warning, wording("copy.without_log"))
         assert len(steps := steps_in(warning)) == 2
@@ -100,9 +105,9 @@ def test_store_warns_without_its_log_and_not_after_a_clean_stop(form, tmp_path):
     assert steps_in(run("show", "/absent", f"--from={alone}", code=None).stderr) == steps
     dry_run = "restore", f"--from={alone}", f"--data-dir={tmp_path}/short", "--replace", "--dry-run"
     assert steps_in(run(*dry_run).stdout) == steps
-    refused = try_import(tmp_path / "strict", alone, "--strict")
+    refused = try_import(tmp_path / "strict", alone)
     assert (refused.keys, steps_in(refused.stderr)) == (None, steps)
-    accepted = try_import(tmp_path / "accepted", alone, "--strict", "--accept-lost-entries")
+    accepted = try_import(tmp_path / "accepted", alone, "--accept-lost-entries")
     assert accepted.keys not in (None, WRITES)
     assert says(accepted.stderr, MAY_LACK)
     assert steps_in(accepted.stderr) == steps
@@ -113,4 +118,4 @@ def test_store_warns_without_its_log_and_not_after_a_clean_stop(form, tmp_path):
     node.stop()
     for command in (["du"], ["restore", f"--data-dir={tmp_path}/restored"]):
         assert not says(run(*command, f"--from={store}").stderr, MAY_LACK)
-    assert try_import(tmp_path / "whole", store, "--strict").keys == WRITES
+    assert try_import(tmp_path / "whole", store).keys == WRITES

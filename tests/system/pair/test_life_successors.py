@@ -86,7 +86,9 @@ def test_recovery_of_a_voter_needs_consent_even_without_evidence(
     share.rename(share.with_name("away"))
 
     assert says(command("export", str(tmp_path / "snapshot"), *data_of(stale)), MAY_BE_AHEAD)
-    done = run("import", str(store_of(stale)), "--data-dir", str(tmp_path / "imported"))
+    importing = "import", str(store_of(stale)), "--data-dir", str(tmp_path / "imported")
+    assert says(error_of(*importing), MAY_BE_AHEAD)
+    done = run(*importing, "--accept-missing-writes")
     assert says(done.stdout + done.stderr, MAY_BE_AHEAD)
     assert says(done.stdout, AFTER_A_PAIR)
     refusal = error_of(*RECOVER, *data_of(stale))

@@ -17,6 +17,7 @@ from kvshim.store.backend.options import BackendOptions
 from kvshim.store.mvcc.hashing import hash_kv
 from kvshim.store.mvcc.integrity_check import find_damage
 from raft.storage.database import LogOptions
+from tests.store.exchange.support import save_snapshot
 from tests.support.databases import NO_POSTGRES
 from tests.support.postgres import find_programs
 from tests.support.previous_versions import RELEASES
@@ -105,6 +106,12 @@ def test_export_takes_every_key_back_to_0_2_0(tmp_path: Path):
         today.output("export", "snapshot.db", "--data-dir=one")
         old.output("import", "snapshot.db", "--data-dir=old")
         assert_restored(old.start_alone("old"), {key: store.facts["state"][key] for key in CONTENT})
+
+
+def test_0_8_0_imports_a_marked_snapshot(tmp_path: Path):
+    save_snapshot(tmp_path / "marked.db", b"a", may_lack_writes=True)
+    with Version.of(RELEASES["0.8.0"], tmp_path) as old:
+        assert "keys: 1," in old.output("import", "--strict", "marked.db", "--data-dir=old")
 
 
 def test_0_3_0_serves_and_backs_up_an_import_of_this_version(tmp_path: Path):
