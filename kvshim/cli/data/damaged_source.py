@@ -21,6 +21,7 @@ from kvshim.cli.output import say
 from kvshim.cli.progress import progress_bar
 from kvshim.cli.prompts import confirm
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
+from kvshim.node.importing.options import ImportReport
 from kvshim.recovery.directory.damaged_store import failed_check
 from kvshim.recovery.offline.salvage_draft import LOST_NAME, salvage_draft
 from kvshim.store.backend.datadir import RAFT_NAME
@@ -108,11 +109,11 @@ def restore_file(
     file: Path,
     data_dir: Path,
     staged: Path,
-    load: Callable[[Path], None],
+    load: Callable[[Path], ImportReport],
     *,
     accepts_loss: bool,
     yes: bool,
-) -> None:
+) -> ImportReport:
     """`load` a file into `staged`; or a damaged store's readable rows, if the operator agrees.
 
     With --replace, `staged` is a folder inside `data_dir`, which is locked. Otherwise they are one.
@@ -134,12 +135,13 @@ def restore_file(
             if not yes:
                 confirm()
             say_access(draft, own_machine(data_dir, NodeSetup.recorded(data_dir)))
-            load(draft.path)
+            report = load(draft.path)
             kept = staged.with_suffix("") if replaces else backup_name(data_dir / BACKUPS_NAME)
             with os_errors_as(StorageError, f"cannot write {kept}"):
                 make_folders(kept.parent, kept)
                 draft.save_losses(kept)
-    return say(f"The list of losses is in {kept / LOST_NAME}.")
+    say(f"The list of losses is in {kept / LOST_NAME}.")
+    return report
 
 
 def _source(file: Path) -> SalvageSource:

@@ -28,7 +28,7 @@ from kvshim.cli.admin_options import (
 from kvshim.cli.backup_source import destination_above, holds_backups, use_service_credentials
 from kvshim.cli.data.damaged_source import naming_the_way_out
 from kvshim.cli.data.import_url import is_url, url_argument, url_from_file, url_from_variable
-from kvshim.cli.data.restore_flags import is_for_service
+from kvshim.cli.data.restore_flags import NodeFlags, given_flags, is_for_service, with_local_clients
 from kvshim.cli.output import outliving_reader, say
 from kvshim.cli.progress import progress_bar
 from kvshim.cli.prompts import PASSWORD_VARIABLE, name_and_password
@@ -230,9 +230,27 @@ def _import(
         report = _import_paths(list(map(Path, sources)), data_dir, options)
     _print_report(report)
     first = next_steps(own_machine(data_dir), is_import=True)
-    start = "install-service" if is_for_service(data_dir) else f"--data-dir {shell(data_dir)}"
-    by_hand = f"Start the node, adding your own flags: kvshim {start}"
-    say(*first.lines, *([] if first.is_complete else [by_hand]))
+    say(*first.lines, *([] if first.is_complete else _start_lines(data_dir, report)))
+
+
+def _start_lines(data_dir: Path, report: ImportReport) -> Iterator[str]:
+    """For a node that is started by hand. Kubernetes' Secrets get client certificates."""
+    try:
+        given = given_flags([], data_dir, starts=False)  # of the service and the environment
+    except KvshimError:  # they may need the user's own flags
+        given = NodeFlags.of([])
+    node = with_local_clients(given) if report.found.has_kubernetes else given
+    added = [flag for flag in node.arguments() if flag not in given.arguments()]
+    start = ["install-service"] if is_for_service(data_dir) else ["--data-dir", str(data_dir)]
+    yield f"Start the node, adding your own flags: kvshim {shell(*start, *added)}"
+    if node.config.client_tls.uses_cluster_ca:
+        yield "When it runs, issue the API server's certificate into a new directory DIR:"
+        yield f"  kvshim certs client {shell(f'--data-dir={data_dir.absolute()}')} --into=DIR"
+        yield "That prints the settings for the API server."
+        yield (
+            "With your own certificates, on a front end or with --transport=grpcio, replace"
+            " --client-tls with --cert-file, --key-file and --trusted-ca-file."
+        )
 
 
 def refuse_member_option(member: str) -> None:
@@ -307,11 +325,13 @@ def _import_paths(sources: Sequence[Path], data_dir: Path, options: ImportOption
 
 def import_file(
     source: Path, data_dir: Path, options: ImportOptions, finish: Callable[[Store], None]
-) -> None:
+) -> ImportReport:
     """Import a file for `kvshim restore`, and print the report. Raises `KvshimError`."""
     _check_source(source)
     _print_warnings(options.tolerate(newer_data_warnings(source)))
-    _print_report(import_files([source], data_dir, options, finish))
+    report = import_files([source], data_dir, options, finish)
+    _print_report(report)
+    return report
 
 
 def _check_source(source: Path) -> None:

@@ -45,6 +45,7 @@ from kvshim.cli.data.restore_flags import (
     rehearsal_flags,
     unused_ports,
     with_backups,
+    with_local_clients,
     with_old_flags,
     with_old_settings,
     with_rehearsal_ports,
@@ -71,8 +72,9 @@ from kvshim.config.service_variables import (
     service_setting,
 )
 from kvshim.config.url import Url
+from kvshim.host.service_settings import is_installed
 from kvshim.node.importing.in_place import InPlaceRequest, is_in_place
-from kvshim.node.importing.options import ImportOptions
+from kvshim.node.importing.options import ImportOptions, ImportReport
 from kvshim.node.startup.restored_peers import needs_own_ca
 from kvshim.recovery.offline.import_staging import check_unoccupied
 from kvshim.recovery.offline.replacing import replacing
@@ -335,7 +337,10 @@ def _convert_etcd(request: _Request, data_dir: Path, node: NodeFlags) -> None:
 def _restore_snapshot(request: _Request, file: Path, data_dir: Path, node: NodeFlags) -> None:
     """Import a snapshot or a store, and print the next steps."""
     with _target(request, data_dir, node, None) as path:
-        _load_file(request, file, node, path)
+        report = _load_file(request, file, node, path)
+    has_served = request.replaces or (node.as_service and is_installed())  # its clients are set up
+    if report.found.has_kubernetes and not (has_served or request.starts):
+        node = with_local_clients(node)
     _say_snapshot_steps(node, starts=request.starts)
 
 
@@ -345,10 +350,10 @@ def _load_file(
     node: NodeFlags,
     path: Path,
     finish: Callable[[Store], None] = lambda _store: None,
-) -> None:
+) -> ImportReport:
     options, lossy = request.import_options, request.choice.point.allow_missing
     load = partial(import_data.import_file, data_dir=path, options=options, finish=finish)
-    restore_file(file, node.config.data_dir, path, load, accepts_loss=lossy, yes=request.yes)
+    return restore_file(file, node.config.data_dir, path, load, accepts_loss=lossy, yes=request.yes)
 
 
 def _restore_backup(request: _Request, data_dir: Path, node: NodeFlags) -> NodeFlags:
@@ -382,7 +387,7 @@ def _rehearse(request: _Request, file: Path | None, node: NodeFlags) -> NodeFlag
     node, (client_port, peer_port) = as_sole_member(node), unused_ports(2)
     if file is not None:
         _load_file(request, file, node, node.config.data_dir, mark_rehearsal)
-        return with_rehearsal_ports(node, OldCluster(), client_port)
+        return with_rehearsal_ports(node, client_port)
     source, choice = request.source, request.choice
     address = peer_address(node, request.address, lambda: peer_url(f"{LOOPBACK}:{peer_port}"))
     new = NewMember(address, needs_own_ca(node.config), rehearsal=True)
@@ -390,7 +395,7 @@ def _rehearse(request: _Request, file: Path | None, node: NodeFlags) -> NodeFlag
     made = make_member(plan, node.config.data_dir, new)
     say_restored(plan, choice, made.rebuilt, replaces=False)
     say(*new_cluster_lines(made, is_rehearsal=True))
-    return with_rehearsal_ports(with_old_settings(node, made.old, address), made.old, client_port)
+    return with_rehearsal_ports(with_old_settings(node, made.old, address), client_port)
 
 
 def _start(node: NodeFlags) -> int:

@@ -195,15 +195,28 @@ def with_old_clients(flags: NodeFlags, old: OldCluster, address: Url) -> NodeFla
         return flags
 
 
-def with_rehearsal_ports(flags: NodeFlags, old: OldCluster, port: int) -> NodeFlags:
-    """Serve clients on this machine only, and with TLS if the real cluster does."""
+def with_local_clients(flags: NodeFlags, port: int = 2379) -> NodeFlags:
+    """Serve only this machine, and only clients with a certificate, unless the flags differ."""
     if "listen-client-urls" in flags.texts:
         return flags
-    tls = flags.config.client_tls.available
-    own_tls = not tls and not flags.config.peers_by_flags and any(u.tls for u in client_urls(old))
-    url = f"{'https' if tls or own_tls else 'http'}://{LOOPBACK}:{port}"
-    texts = {"name": "rehearsal", "listen-client-urls": url, "advertise-client-urls": url}
-    return flags.completed(texts | ({"client-tls": "true"} if own_tls else {}))
+
+    def urls(scheme: str) -> dict[str, str]:
+        url = f"{scheme}://{LOOPBACK}:{port}"
+        return {"listen-client-urls": url, "advertise-client-urls": url}
+
+    if flags.config.client_tls.available:
+        return flags.completed(urls("https"))
+    if not flags.config.peers_by_flags:
+        with suppress(KvshimError):  # --client-tls=false, a front end, or --transport=grpcio
+            return flags.completed({"client-tls": "true", **urls("https")})
+    return flags.completed(urls("http"))
+
+
+def with_rehearsal_ports(flags: NodeFlags, port: int) -> NodeFlags:
+    """Add a name and a client port, unless the flags have client addresses."""
+    if "listen-client-urls" in flags.texts:
+        return flags
+    return with_local_clients(flags.completed({"name": "rehearsal"}), port)
 
 
 def unused_ports(count: int) -> list[int]:

@@ -224,14 +224,18 @@ def rehearsal_lines(flags: NodeFlags) -> Iterator[str]:
     etcdctl = ["etcdctl", f"--endpoints={config.advertise_client_urls[0]}"]
     yield "This is a rehearsal: it never sends or deletes backups. When it runs, check the data:"
     yield f"  {as_root('kvshim status')} {shell(f'--data-dir={data_dir}')}"
+    made = str(data_dir)
     if tls.uses_cluster_ca:
         folder = data_dir.with_name(f"{data_dir.name}-client")
+        made += f" and {folder}"
         yield f"  {as_root(_certs_command(flags, str(folder)))}"
         files = {"cacert": "ca.crt", "cert": "client.crt", "key": "client.key"}
         etcdctl += [f"--{option}={folder / name}" for option, name in files.items()]
         etcdctl[:1] = as_root("etcdctl").split()  # only their owner reads these files
     yield f"  {shell(*etcdctl, 'get', '', '--prefix', '--keys-only', '--limit=10')}"
-    yield f"When you are done, stop it and delete {data_dir}."
+    if not (tls.demands_client_cert and all(url.tls for url in config.listen_client_urls)):
+        yield "With these flags it needs no client certificate, so every local user can connect."
+    yield f"When you are done, stop it and delete {made}."
 
 
 def _certs_command(flags: NodeFlags, folder: str) -> str:

@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from kvshim.auth.state import FIRST_REVISION
+from kvshim.base.kubernetes_folders import DEFAULT_PREFIX, PREFIX_MARKER
 from kvshim.base.types import KeyRange, KeyValue, LeaseID, Revision
 from kvshim.pb.etcd import kv_pb2
 from kvshim.pb.etcd.auth_pb2 import Role, User
@@ -52,6 +53,8 @@ class LoadedStore:
     auth_enabled: bool
     revision: Revision
     compact_revision: Revision
+    has_kubernetes: bool
+    """Whether an API server has written to it, under any prefix."""
 
 
 def load_etcd_file(file: BboltFile, store: Store, on_progress: OnProgress) -> None:
@@ -116,8 +119,11 @@ def summary(store: Store) -> LoadedStore:
     with store.read() as view:
         auth = view.auth()
         ((versions,),) = view.rows(sql.COUNT_VERSIONS, ())
+        everything = KeyRange(b"", None)
+        keys = view.count(everything)
+        has_registry = view.count(KeyRange(DEFAULT_PREFIX + b"/", DEFAULT_PREFIX + b"0"))
         return LoadedStore(
-            keys=view.count(KeyRange(b"", None)),
+            keys=keys,
             versions=versions,
             leases=len(view.leases()),
             users=len(auth.users) if auth else 0,
@@ -125,6 +131,9 @@ def summary(store: Store) -> LoadedStore:
             auth_enabled=auth is not None and auth.enabled,
             revision=view.revision,
             compact_revision=view.compact_revision,
+            has_kubernetes=bool(
+                has_registry or view.keys_ending_in(PREFIX_MARKER, everything, keys)[1]
+            ),
         )
 
 

@@ -228,6 +228,7 @@ def test_rehearsal_sends_no_backups_whatever_its_flags(tmp_path, nodes):
     before = files_in(destination)
     printed = one.restore(destination, "--rehearse")
     one.start(*start_flags(printed), f"--backup-to={destination}")
+    run(*commands(printed, "kvshim certs client")[0])
     assert run(*commands(printed, "etcdctl")[0]).stdout
     status = run(*commands(printed, "kvshim status")[0]).stdout
     assert says(status, wording("rehearsal.status"))
@@ -267,6 +268,7 @@ def test_rehearsal_of_a_snapshot_is_another_cluster_even_with_the_real_flags(tmp
     printed = trial.restore(tmp_path / "snapshot", "--rehearse")
     shutil.copytree(trial.data, tmp_path / "unstarted")
     trial.start(*start_flags(printed))  # beside the real node
+    run(*commands(printed, "kvshim certs client")[0])
     assert run(*commands(printed, "etcdctl")[0]).stdout.split() == ["a"]
     trial.stop()
     real.stop()
