@@ -16,10 +16,11 @@ import zlib
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, Protocol
+from typing import BinaryIO, Final, Protocol
 
+from kvshim.base.errors import StorageError
 from kvshim.base.files import create_private
-from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.disk_reserve import disk_usage, require_space
 from kvshim.store.exchange.buckets import InvalidEtcdFile
 
 
@@ -73,6 +74,21 @@ def unpack(path: Path, target: Path) -> None:
             file.write(chunk)
 
 
+def require_space_to_unpack(path: Path, stream: io.BufferedIOBase | BinaryIO, folder: Path) -> None:
+    """Raise `StorageError` unless the decompressed `stream` fits into the folder.
+
+    These formats do not record a reliable size. So the stream is measured, without writing it, but
+    no further than the free space.
+    """
+    free = disk_usage(folder).free
+    if stream.seek(free + 1) > free:
+        raise StorageError(
+            f"{path} unpacks to more than the {free >> 20} MiB that are available in {folder}:"
+            " check that it is the right file, and free up space"
+        )
+    stream.seek(0)
+
+
 def _chunks(path: Path, folder: Path) -> Iterator[bytes]:
     try:
         with _content(path, folder) as content:
@@ -104,6 +120,7 @@ def _content(path: Path, folder: Path) -> Iterator[Content]:
             with _in_tar(path, _TarStream(path, stream), folder) as content:
                 yield content
         else:
+            require_space_to_unpack(path, stream, folder)
             yield stream
 
 
@@ -146,10 +163,12 @@ class _TarStream(io.BufferedIOBase):
 @contextmanager
 def _in_tar(path: Path, stream: _TarStream, folder: Path) -> Iterator[Content]:
     with tarfile.open(fileobj=stream, mode="r:") as archive:
-        files = [info for info in archive if info.isfile()]
+        files = []
+        for info in filter(tarfile.TarInfo.isfile, archive):
+            require_space(folder, info.size, spare=0)  # before the listing reads through it
+            files.append(info)
         stream.is_listed = True
         _refuse_several(path, len(files))
-        require_space(folder, files[0].size, spare=0)  # a sparse file can claim any size
         content = archive.extractfile(files[0])
         assert content is not None
         with content:

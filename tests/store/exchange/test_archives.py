@@ -16,9 +16,12 @@ import pytest
 from kvshim.base.errors import KvshimError, StorageError
 from kvshim.cli.data import import_data
 from kvshim.store.backend import disk_reserve
+from kvshim.store.exchange import archives
 from kvshim.store.exchange.archives import unpack
 from kvshim.store.exchange.export import Export
 from tests.store.exchange.support import change, open_store
+from tests.support.dqlite import DBCTL_BACKUP, sample
+from tests.support.importing import try_import
 from tests.support.messages import says, wording
 
 pytestmark = pytest.mark.tiny_limits
@@ -184,3 +187,52 @@ def test_sparse_file_is_unpacked_only_if_it_fits(tmp_path: Path, monkeypatch):
     with pytest.raises(StorageError):
         unpack(path, tmp_path / "too-large")
     assert (tmp_path / "too-large").stat().st_size == 0
+
+
+@pytest.fixture
+def free_space(monkeypatch):
+    def leave(free: int) -> None:
+        for module in (disk_reserve, archives):
+            usage = disk_reserve.DiskUsage(free, 1 << 40)
+            monkeypatch.setattr(module, "disk_usage", lambda _path, u=usage: u, raising=False)
+
+    return leave
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_archive_is_unpacked_only_if_it_fits(tmp_path: Path, free_space, way: str):
+    (source := tmp_path / "content").write_bytes(bytes(50_000))
+    WAYS[way](source, packed := tmp_path / "packed")
+    free_space(50_000)
+    unpack(packed, tmp_path / "fits")
+    assert (tmp_path / "fits").read_bytes() == source.read_bytes()
+
+    free_space(49_999)
+    with pytest.raises(StorageError):
+        unpack(packed, tmp_path / "too-large")
+    assert (tmp_path / "too-large").stat().st_size == 0
+
+
+@pytest.mark.parametrize("way", ["gz", "tar.gz"])
+def test_large_archive_is_refused_without_reading_all_of_it(tmp_path: Path, free_space, way: str):
+    """Reading its end would report it as incomplete."""
+    (source := tmp_path / "content").write_bytes(bytes(8 << 20))
+    WAYS[way](source, packed := tmp_path / "packed")
+    packed.write_bytes(packed.read_bytes()[:-1000])
+    free_space(1 << 20)
+    with pytest.raises(StorageError):
+        unpack(packed, tmp_path / "unpacked")
+
+
+def test_import_names_the_archive_that_does_not_fit(tmp_path: Path, free_space):
+    WAYS["gz"](snapshot(tmp_path / "etcd.db"), packed := tmp_path / "etcd.db.gz")
+    free_space(1000)
+    for source in (packed, DBCTL_BACKUP):
+        refusal = try_import(tmp_path / "new", source).stderr
+        assert says(refusal, wording("import.archive_too_large", path=source, free=0))
+
+
+def test_snapshot_of_dqlite_is_unpacked_only_if_it_fits(tmp_path: Path, free_space):
+    source = sample("stopped", tmp_path)
+    free_space(1000)
+    assert says(try_import(tmp_path / "new", source).stderr, wording("import.archive_too_large"))

@@ -19,6 +19,7 @@ from typing import Final
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import printable
 from kvshim.store.backend.kine_scratch import KineWriter
+from kvshim.store.exchange.archives import require_space_to_unpack
 from kvshim.store.exchange.dqlite.directory import unreadable
 from kvshim.store.exchange.dqlite.encoding import CHUNK_BYTES, DqliteDamage
 from raft.paths import exists, is_dir, is_file
@@ -58,7 +59,7 @@ def convert_backup(path: Path, target: Path, advance: _Advance = lambda *_: None
 
     Raises `KvshimError`, and `OSError` for the target.
     """
-    files = _in_folder(path, advance) if is_dir(path) else _in_archive(path, advance)
+    files = _in_folder(path, advance) if is_dir(path) else _in_archive(path, advance, target.parent)
     with KineWriter.create(target) as kine, closing(files):
         try:
             _convert(files, kine)
@@ -104,11 +105,13 @@ def _in_folder(folder: Path, advance: _Advance) -> _Files:
             advance(done + 1, total)
 
 
-def _in_archive(path: Path, advance: _Advance) -> _Files:
+def _in_archive(path: Path, advance: _Advance, into: Path | None = None) -> _Files:
     """`TarFile` would keep all headers, trust their lengths, and take a bad one for the end."""
     total = path.stat().st_size
     with path.open("rb") as file:
         stream = gzip.GzipFile(fileobj=file) if file.peek(2).startswith(_GZIP) else file
+        if into is not None and stream is not file:
+            require_space_to_unpack(path, stream, into)
         while (block := stream.read(tarfile.BLOCKSIZE)) != bytes(tarfile.BLOCKSIZE):
             header = tarfile.TarInfo.frombuf(block, "utf-8", "replace")
             if not 0 <= header.size <= _FILE_BYTES_MAX:

@@ -143,7 +143,7 @@ class _Rebuilder:
         with create_private(self._target) as database:
             if snapshot:
                 try:
-                    extract(snapshot.path, database, self._on_read)
+                    extract(snapshot.path, database, self._target.parent, self._on_read)
                 except DqliteDamage as damage:
                     self._damaged[snapshot] = f"{snapshot.path.name} is damaged ({damage})"
                     raise

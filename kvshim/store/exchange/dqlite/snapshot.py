@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Callable, Mapping
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.lazy import install_advice
+from kvshim.store.exchange.archives import require_space_to_unpack
 from kvshim.store.exchange.dqlite.directory import read_file, reading
 from kvshim.store.exchange.dqlite.encoding import (
     CHUNK_BYTES,
@@ -38,8 +39,8 @@ _SKIPPED_PAGES_MAX: Final = 1024
 """SQLite may leave pages unwritten as a file grows: free ones, and the one at 1 GiB."""
 
 
-def extract(path: Path, database: BinaryIO, on_read: Callable[[int], None]) -> None:
-    """Write the database to an empty file. `on_read` gets each number of bytes read from `path`.
+def extract(path: Path, database: BinaryIO, folder: Path, on_read: Callable[[int], None]) -> None:
+    """Write the database to an empty file in `folder`. `on_read` gets each number of bytes read.
 
     Raises `DqliteDamage`, `KvshimError`, and `OSError` for the database.
     """
@@ -50,15 +51,24 @@ def extract(path: Path, database: BinaryIO, on_read: Callable[[int], None]) -> N
 
         def read(size: int) -> bytes:
             before = file.tell()
-            try:
-                with reading(path):
-                    data = content.read(size)
-            except (RuntimeError, EOFError) as error:
-                raise DqliteDamage("it cannot be decompressed") from error
+            with _decompressing(path):
+                data = content.read(size)
             on_read(file.tell() - before)
             return data
 
+        if content is not file:
+            with _decompressing(path):
+                require_space_to_unpack(path, content, folder)
         copy_database(read, database)
+
+
+@contextmanager
+def _decompressing(path: Path) -> Iterator[None]:
+    try:
+        with reading(path):
+            yield
+    except (RuntimeError, EOFError) as error:
+        raise DqliteDamage("it cannot be decompressed") from error
 
 
 def copy_database(read: Callable[[int], bytes], database: BinaryIO) -> None:
