@@ -42,6 +42,10 @@ def in_berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         ("2026-12-22 10:42 z", "10:42:00"),
         ("2026-12-22 11:42:30 +0100", "10:42:30"),
         ("20261222T104200Z", "10:42:00"),
+        ("20261222T0542-0500", "10:42:00"),
+        ("2026-12-22_10:42:00Z", "10:42:00"),
+        ("2026-12-22t10:42:00z", "10:42:00"),
+        ("2026-12-23T00:42+14", "10:42:00"),
     ],
 )
 def test_parse_time_of_today(text: str, meant: str) -> None:
@@ -84,6 +88,27 @@ def test_parse_time_without_a_zone_suggests_both_readings(
         "5",
         "ago",
         "-5m ago",
+        "6M ago",
+        "2026-12-21_09-15",  # from the names of files
+        "2026-12-21_09-10",
+        "2026-12-21T09-10-00",
+        "2026-12-21T09-1000",
+        "2026-12-21T0915-10",
+        "20261221-0915-10",
+        "20261221_091500-01",
+        "2026-12-21T09.15.00Z",
+        "2026-12-21 14.30 UTC",
+        "2026-12-21 14,30 +0100",
+        "2026-12-21 14.30",
+        "2026-12-21 14:30.15Z",
+        "14:30.15Z",
+        "14:30:15:20Z",
+        "14:30-15:00",
+        "2026-12-21 14:30 -15",
+        "2026-12-21 14:30+01:75",
+        "2026-12-21+01:00",
+        "2026-12-32T10:00Z",
+        "24:00Z",
     ],
 )
 def test_parse_time_refusal_gives_examples(text: str) -> None:
@@ -124,6 +149,16 @@ def test_format_age_uses_one_unit() -> None:
         "Mon Dec 21 11:50:00 2026",  # helm history
         "Dec 21 11:50:00",  # journalctl
         "Mon 2026-12-21 11:50:00 CET",  # systemctl status
+        "2026-12-21T10:50:00Z",  # kubectl get -o yaml
+        "2026-12-21T10:50:00.000000123Z",  # kubectl logs --timestamps
+        "2026-12-21T05:50:00.000000123-05:00",  # helm history -o json
+        "2026-12-21T11:50:00,000000123+01:00",  # date -Ins
+        "2026-12-21T11:50+01:00",  # date -Iminutes
+        "2026-12-21T05-05:50",  # date -Ihours
+        "2026-12-21 11:50:00+01:00",  # date --rfc-3339=seconds
+        "2026-12-21T11:50:00+0100",  # journalctl -o short-iso
+        "Dec 21 11:50:00.000000",  # journalctl -o short-precise
+        "2026-12-21 10:50:00 AM UTC",
     ],
 )
 def test_parse_time_as_programs_print_it(in_berlin: None, text: str) -> None:
@@ -138,3 +173,8 @@ def test_parse_time_without_a_year_is_in_the_past(in_berlin: None) -> None:
 def test_parse_time_does_not_guess_a_zone(in_berlin: None, text: str) -> None:
     with pytest.raises(ValueError, match="ambiguous"):
         parse_time(text, NOW)
+
+
+def test_parse_time_refuses_a_weekday_of_another_date() -> None:
+    with pytest.raises(ValueError, match=pattern(wording("time.other_weekday", weekday="Monday"))):
+        parse_time("Tue Dec 21 10:50:00 UTC 2026", NOW)
