@@ -28,6 +28,7 @@ _PROTECTING: Final = frozenset(
         *("backup-to", "backup-key-file"),
     }
 )
+_ON: Final = ("1", "t", "true")
 _OFF: Final = ("", "0", "f", "false")
 _NOT_OF_THE_NAME: Final = re.compile(r"^(etcd|kvshim)_|client-transport-security\.|[-_]")
 
@@ -52,7 +53,8 @@ def dropped_protections(
             " once the node runs, use `etcdctl user add root` and `etcdctl auth enable`"
         )
     yield from _plain_ports(config)
-    if has_unencrypted_bucket(config) and UNENCRYPTED_VARIABLE not in given:
+    is_allowed = normalize_variable(named.get(UNENCRYPTED_VARIABLE, "")).lower() in _ON
+    if has_unencrypted_bucket(config) and not is_allowed:
         yield (
             "backups would send every Secret to the bucket unencrypted: pass --backup-key-file"
             f" with a key from age-keygen, or set {UNENCRYPTED_VARIABLE}=true"

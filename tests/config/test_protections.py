@@ -88,7 +88,9 @@ def test_root_password_counts_only_under_bitnamis_scripts():
     assert not dropped(ETCD_ROOT_PASSWORD="hunter2", ETCD_DAEMON_USER="etcd")
 
 
-@pytest.mark.parametrize("variables", [{}, {"KVSHIM_BACKUP_UNENCRYPTED": "false"}])
+@pytest.mark.parametrize(
+    "variables", [{}, *({"KVSHIM_BACKUP_UNENCRYPTED": no} for no in ("false", "no"))]
+)
 def test_bucket_without_a_key(variables):
     (finding,) = dropped("--backup-to=s3://bucket/path", **variables)
     assert says(finding, wording("protection.bucket", variable="KVSHIM_BACKUP_UNENCRYPTED"))

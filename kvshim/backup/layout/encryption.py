@@ -44,6 +44,10 @@ class KeyFileError(KvshimError):
     """The key cannot be used. The message says why, and never shows the key."""
 
 
+class OnlyPublicKey(KeyFileError):
+    """The file has the wrong half of an age key."""
+
+
 class Cipher(Protocol):
     """Encrypts and decrypts bytes, and streams for files that are too large for memory."""
 
@@ -213,7 +217,7 @@ def _keyring(text: str, path: Path) -> Keyring:
 
 def _secrets(path: Path, lines: list[str]) -> list[str]:
     if any(line.startswith(PUBLIC_PREFIX) for line in lines) and len(lines) == 1:
-        raise KeyFileError(
+        raise OnlyPublicKey(
             f"{path} contains only a public key: kvshim needs the secret key (the line that begins "
             f"with {KEY_PREFIX}) to verify backups"
         )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from contextlib import suppress
 
 from kvshim.base.errors import KvshimError, StartupError
 from kvshim.config import Config
@@ -20,14 +19,17 @@ def missing_protections(config: Config) -> list[str]:
     """Those of the settings, and that of the key file. Blocks."""
     found = list(config.dropped_protections)
     if config.backup is not None and config.backup.key_file is not None:
-        from kvshim.backup.layout.encryption import read_keyring
+        from kvshim.backup.layout.encryption import OnlyPublicKey, read_keyring
 
-        with suppress(KvshimError):  # backups report a file that cannot be used
-            if any(
-                each.is_about_public_key for each in read_keyring(config.backup.key_file).doubts
-            ):
-                found.append(
-                    "the backup key file holds a public key, with which anybody could decrypt the"
-                    " backups: use a secret key from age-keygen"
-                )
+        try:
+            doubts = read_keyring(config.backup.key_file).doubts
+        except OnlyPublicKey as error:
+            return [*found, str(error)]
+        except KvshimError:  # backups report a file that cannot be used
+            return found
+        if any(each.is_about_public_key for each in doubts):
+            found.append(
+                "the backup key file holds a public key, with which anybody could decrypt the"
+                " backups: use a secret key from age-keygen"
+            )
     return found

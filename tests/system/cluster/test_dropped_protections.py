@@ -1,6 +1,7 @@
 """Only a node that founds a cluster without data refuses to drop a protection."""
 
 import pytest
+from pyrage.x25519 import Identity
 
 from tests.support.datastore import Datastore, Kind
 from tests.support.messages import pattern, says, wording
@@ -49,6 +50,15 @@ def test_new_cluster_is_refused_until_the_settings_are_corrected(make, state):
         node.flags += ("--auto-tls=false",)
     (node.directory / "key").write_text("a passphrase of some length")
     serves(node)
+
+
+def test_new_cluster_is_refused_with_the_public_half_of_an_age_key(make, tmp_path):
+    (tmp_path / "key").write_text(f"{Identity.generate().to_public()}\n")
+    node = make("one")
+    node.flags += (f"--backup-key-file={tmp_path / 'key'}",)
+    node.start()
+    assert node.wait_exit(SECONDS_MAX) == 1
+    assert "only a public key" in node.log.read_text().rpartition("\nkvshim: ")[2]
 
 
 def test_new_log_in_postgresql_is_refused_but_a_further_front_end_is_not(tmp_path):
