@@ -94,11 +94,11 @@ class Backups:
         peers.calls.answer(BACKUP_ASSIGNMENT, self._handle_assignment)
         peers.calls.answer(BACKUP_HASH, contents.handle)
 
-    async def before_serving(self) -> None:
+    async def before_serving(self, spent_seconds: float) -> None:
         """Look for a rollback, of which only its backups can tell a sole voter."""
         if self.sender is None or not self._context.registry.is_sole_voter:
             return
-        if proof := await self.sender.look_for_rollback(self._last_run):
+        if proof := await self.sender.look_for_rollback(self._last_run, spent_seconds):
             self._context.outdated.set(proof)
 
     async def run(self) -> None:

@@ -150,7 +150,7 @@ async def _stages(config: Config, data_dir: DataDir, logger: Logger, run: _Run) 
         if parts.removal.learned:
             await parts.removal.run()
         elif not parts.move.has_moved:
-            await run.work([_before_serving(parts)])
+            await run.work([_before_serving(parts, run)])
             if not run.must_stop and not parts.context.outdated.proof:
                 await run.serve(parts, edge)
         if proof := parts.context.outdated.proof:
@@ -169,7 +169,7 @@ async def _open_member(
     if is_unasked and config.backup is not None:
         from kvshim.node.outdated.empty_start import wait_beside_backups
 
-        await run.unless_stopped(
+        run.destination_seconds = await run.unless_stopped(
             wait_beside_backups(config, config.backup.url, run.log, run.progress)
         )
     return await run.unless_stopped(found_or_join(storage, config, logger))
@@ -185,9 +185,9 @@ async def _only_vote(parts: Components, proof: WaitNote, run: _Run) -> None:
         await run.work([waiting, parts.peers.run()])
 
 
-async def _before_serving(parts: Components) -> None:
-    handler = parts.integrity.corruption_handler
-    await asyncio.gather(parts.backups.before_serving(), handler.before_serving())
+async def _before_serving(parts: Components, run: _Run) -> None:
+    compared = parts.backups.before_serving(run.destination_seconds)
+    await asyncio.gather(compared, parts.integrity.corruption_handler.before_serving())
 
 
 def _warn_of_unused_files(data_dir: DataDir, logger: Logger) -> None:
@@ -278,6 +278,8 @@ class _Run:
         self._shutdown = shutdown
         self._data_dir_watch = DataDirWatch(data_dir, log.logger, shutdown)
         self.progress = StartProgress()
+        self.destination_seconds = 0.0
+        """How long this start has waited for the backup destination."""
         self._failure: BaseException | None = None
         self._starts_again = False
 

@@ -139,14 +139,17 @@ class BackupSender:
 
     # -- running
 
-    async def look_for_rollback(self, last_run: LastRun) -> WaitNote | None:
+    async def look_for_rollback(
+        self, last_run: LastRun, spent_seconds: float = 0
+    ) -> WaitNote | None:
         """Compare the log with the backups, before `run`, which retries and reports a failure.
 
-        Returns the proof if the node must not serve; it has then changed nothing.
+        Returns the proof if the node must not serve; it has then changed nothing. This start has
+        already waited `spent_seconds` for the destination.
         """
 
         async def look() -> Surveyed:
-            async with asyncio.timeout(START_SECONDS_MAX):
+            async with asyncio.timeout(START_SECONDS_MAX - spent_seconds):
                 return await self.housekeeping.look(
                     last_run.log_end if last_run.had_power_cut else None
                 )

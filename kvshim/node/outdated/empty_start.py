@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import aclosing, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -33,11 +35,16 @@ _KUBEADM_BACKDATES_SECONDS: Final = 300
 
 async def wait_beside_backups(
     config: Config, url: str, log: NodeLog, progress: StartProgress
-) -> None:
-    """Return once the node may found a cluster, or has found that its cluster runs."""
+) -> float:
+    """Return once the node may found a cluster, or has found that its cluster runs.
+
+    Returns the seconds that the destination took.
+    """
     directory = config.data_dir.absolute()
     note = read_member(directory) or MemberNote()
+    began = time.monotonic()
     heads = [head for head in await _heads(url, log.logger) if head.label not in note.accepted]
+    seconds = time.monotonic() - began
     if heads and not _is_after_kubeadm_init(config, max(head.time_ms for head in heads)):
         proof = WaitNote(
             WaitReason.EMPTY,
@@ -47,12 +54,14 @@ async def wait_beside_backups(
             restorable={head.label: format_time(head.time_ms) for head in heads},
         )
     elif not heads and note.wait.backup_to == url:  # the destination may be down by now
-        proof = note.wait
+        gone = "held the backups of a cluster, which are not found there now"
+        proof = replace(note.wait, finding=f"it has no data, and {redacted_url(url)} {gone}")
     else:
-        return
+        return seconds
     own_incarnation(directory)  # by which `kvshim restore` knows that the directory is unused
     cluster_runs = _until_cluster_runs(config, directory, log.logger)
     await wait_until_accepted(proof, config, log, progress, cluster_runs)
+    return seconds
 
 
 async def _heads(url: str, logger: Logger) -> list[Restorable]:
