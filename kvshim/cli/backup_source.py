@@ -15,6 +15,7 @@ import click
 
 from kvshim.admin.calls import BACKUP_SETTINGS, Empty
 from kvshim.advice.detection import pod_backups
+from kvshim.advice.node_setup import NodeSetup
 from kvshim.backup.destination.destinations import (
     Destination,
     DestinationError,
@@ -27,6 +28,7 @@ from kvshim.backup.layout.catalog import clusters
 from kvshim.backup.layout.encryption import Keyring, keys_in
 from kvshim.backup.layout.histories import History
 from kvshim.backup.layout.names import PIN_NAME, cluster_named
+from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError, FilePath, node_at, refuse_unreadable
 from kvshim.cli.output import say
@@ -36,6 +38,7 @@ from kvshim.config.backup_url import check_backup_url
 from kvshim.config.managed_files import CONNECTION_VARIABLE
 from kvshim.config.normalize import normalize_variable
 from kvshim.config.service_variables import is_service_data_dir, service_setting, service_variables
+from kvshim.store.backend.member_file import read_member
 from raft.paths import exists, is_dir
 
 _KEY_VARIABLE: Final = "KVSHIM_BACKUP_KEY_FILE"
@@ -109,14 +112,18 @@ class BackupSource:
     def to_read(
         cls, url: str | None, key_files: Sequence[Path], data_dir: Callable[[], Path]
     ) -> Self:
-        """Like `of`, but also from a stopped service's settings, which name no cluster."""
+        """Like `of`, but also for a waiting node or a stopped service, without naming a cluster."""
         if url is not None:
             return cls.of(url, key_files, data_dir)
         directory = data_dir()
         try:
             return cls.of(None, key_files, lambda: directory)
-        except NoAnswer:
-            if not (is_service_data_dir(directory) and (url := service_setting("backup-to"))):
+        except AdminError as error:
+            if of_wait := _destination_of_wait(directory):
+                keys = _with_own_key(key_files, NodeSetup.recorded(directory).backup_key_file)
+                return cls.of(of_wait, keys, data_dir)
+            is_stopped = isinstance(error, NoAnswer) and is_service_data_dir(directory)
+            if not (is_stopped and (url := service_setting("backup-to"))):
                 raise
         say(
             "The service does not respond, so this uses the destination in its settings:"
@@ -137,6 +144,14 @@ class BackupSource:
             and (each.id is None or each.id.founding == self.founding)
         ]
         return sorted(own, key=lambda each: (each.id is not None, each.timelines[-1].name))[-1:]
+
+
+def _destination_of_wait(data_dir: Path) -> str:
+    """Empty unless the node waits because its data is outdated, and has backups."""
+    with suppress(KvshimError):  # the caller has an error to report
+        if (note := read_member(data_dir)) is not None and note.wait.kind:
+            return note.wait.backup_to or NodeSetup.recorded(data_dir).backup_to
+    return ""
 
 
 def _with_own_key(key_files: Sequence[Path], of_node: str) -> list[Path]:

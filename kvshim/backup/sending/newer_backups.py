@@ -53,7 +53,7 @@ async def proof_of_newer_data(
     if is_rolled_back and not (last_run.had_power_cut and lost_ms < LOST_MS_MAX):
         finding = f"its backups in {shown} hold later writes, so it runs on an old disk or a copy"
     elif _may_be_sent(state, own, last_run) and await _has_grown(own, look_again):
-        finding = f"another node is sending its backups to {shown}, so it runs on a copy"
+        finding = f"another node is sending its backups to {shown}, so this one runs on a copy"
     else:
         return None
     heads = [head for head in surveyed.heads if is_related(head, host)]

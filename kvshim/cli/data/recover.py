@@ -50,6 +50,7 @@ from kvshim.cluster.operator.newest_data import (
     RecoveryProcedure,
 )
 from kvshim.config.service_variables import service_data_dir, service_setting, service_variables
+from kvshim.node.outdated.ways_on import serve_own_data
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.recovery.comparison.data_survey import compare_now
@@ -74,7 +75,7 @@ from kvshim.recovery.offline.second_writer import (
     still_running,
 )
 from kvshim.store.backend.datadir import RAFT_NAME, DataDir, InUse
-from kvshim.store.backend.member_file import MEMBER_NAME
+from kvshim.store.backend.member_file import MEMBER_NAME, read_member
 from kvshim.store.backend.own_files import BACKUPS_NAME, ETCD_FOLDER
 from kvshim.store.salvage.report import Report
 from raft.paths import exists
@@ -332,6 +333,10 @@ def _recover_sole_member(
 ) -> None:
     """Accept the loss of the newest writes, if the WAL is missing. There is no majority to lose."""
     say(f"This node is the only member of the cluster {found.cluster_id:x}.")
+    if facts.lost_wal is None and (note := read_member(directory.path)) and note.wait.kind:
+        raise RecoverError(
+            f"there is nothing to recover, but the node waits: {note.wait.finding}"
+        ).with_advice([serve_own_data(own_machine(directory.path))])
     if facts.lost_wal is None:
         say("There is nothing to recover. Start it.")
         return

@@ -51,12 +51,15 @@ def run(*, yes: bool, data_dir: Path) -> None:
         create_private(data_dir / SERVE_NAME).close()
         sync(data_dir)
     deadline = time.monotonic() + END_SECONDS_MAX * is_running
-    while exists(data_dir / SERVE_NAME) and time.monotonic() < deadline:
+    while time.monotonic() < deadline:
+        if not exists(data_dir / SERVE_NAME) and _is_running(data_dir):
+            say("The wait has ended, and the node is starting. Check it with `kvshim status`.")
+            return
         time.sleep(POLL_SECONDS)
     if exists(data_dir / SERVE_NAME):
         say("The node will not wait at its next start. Start it now.")
     else:
-        say("The wait has ended, and the node is starting. Check it with `kvshim status`.")
+        say("The wait has ended, but the node does not respond yet: read its log.")
 
 
 def _is_running(data_dir: Path) -> bool:

@@ -28,14 +28,11 @@ def ways_on(proof: WaitNote, here: Machine, setup: NodeSetup) -> list[Step]:
         case WaitReason.BEHIND_BACKUPS:
             put_back = [here.stop(), Step("put that disk back"), here.start()]
             return [
+                *under("if this machine is a copy of one that still runs", [here.stop()]),
                 *under("if the node's current disk still exists", put_back),
                 *under("if its cluster runs on other machines", ask),
                 *_restores(proof, here, setup, "the writes that only this node has"),
-                _serve(
-                    here,
-                    "if you want this node's own data",
-                    "the writes that only the backups have",
-                ),
+                serve_own_data(here),
             ]
         case _:
             stop = Step("stop the nodes of the new cluster")
@@ -44,6 +41,11 @@ def ways_on(proof: WaitNote, here: Machine, setup: NodeSetup) -> list[Step]:
                 *under("if you keep the new cluster", rejoin),
                 *under("if you keep this cluster", [stop, serve]),
             ]
+
+
+def serve_own_data(here: Machine) -> Step:
+    """For a node whose backups are newer."""
+    return _serve(here, "if you want this node's own data", "the writes that only the backups have")
 
 
 def _restores(proof: WaitNote, here: Machine, setup: NodeSetup, loses: str) -> list[Step]:

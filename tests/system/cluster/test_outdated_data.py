@@ -116,11 +116,13 @@ def test_empty_disk_waits_beside_its_backups_until_they_are_restored(node, nas):
     before = files_in(nas)
     node.start()
     assert says(wait_advice(node), wording("outdated.empty", url=nas))
+    assert listed(nas)[0]["cluster"] in kvshim("backup", "list", f"--data-dir={node.data}")
 
     node.kill()
     moved = away(nas)
     node.start()
     advice = wait_advice(node)
+    assert says(advice, wording("outdated.backups_gone", url=nas))
     node.stop_cleanly(SECONDS_MAX)
     moved.rename(nas)
     assert files_in(nas) == before
@@ -262,6 +264,16 @@ def test_old_image_gets_its_writes_back_by_the_advice(node):
     node.stop_cleanly(SECONDS_MAX)
     paste_all(*restore_in(advice))
     assert first_read(started(node), KEY) == [b"new"]
+
+
+def test_advice_of_recover_for_the_data_of_a_waiting_node_ends_the_wait(node):
+    roll_back(node)
+    node.start()
+    wait_advice(node)
+    node.stop_cleanly(SECONDS_MAX)
+    advised = command_in(kvshim("recover", f"--data-dir={node.data}"), "--accept-data-loss")
+    paste(command_in(paste(advised, check=False).stderr, "serve-anyway"))
+    assert first_read(started(node), KEY) == [b"old"]
 
 
 def test_wait_of_a_stopped_node_ends_and_does_not_return_before_its_first_backup(node, nas):
