@@ -54,8 +54,11 @@ async def wait_beside_backups(
             restorable={head.label: format_time(head.time_ms) for head in heads},
         )
     elif not heads and note.wait.backup_to == url:  # the destination may be down by now
-        gone = "held the backups of a cluster, which are not found there now"
-        proof = replace(note.wait, finding=f"it has no data, and {redacted_url(url)} {gone}")
+        finding = (
+            f"it has no data, and {redacted_url(url)} held the backups of a cluster, which are not"
+            " found there now"
+        )
+        proof = replace(note.wait, finding=finding)
     else:
         return seconds
     own_incarnation(directory)  # by which `kvshim restore` knows that the directory is unused

@@ -14,6 +14,7 @@ from kvshim.backup.work.job_reports import Failed, JobResult
 from kvshim.backup.work.jobs import decode_job, encode_job
 from kvshim.backup.worker import run_job
 from kvshim.base.errors import KvshimError
+from kvshim.cluster.membership.context import OutdatedData
 from kvshim.config import BackupConfig
 from raft.interface import Index, LogStatus, Membership, ProposalDropped, Term
 from raft.storage.log_storage import LogStorage
@@ -48,6 +49,7 @@ class Member(MemberHost):
             config=SimpleNamespace(backup_retention=flags),
             registry=SimpleNamespace(own_id=number, holders=[SimpleNamespace(id=number)]),
             alarms=SimpleNamespace(own_corrupt=False),
+            outdated=OutdatedData(),
         )
 
     def __repr__(self):

@@ -58,7 +58,7 @@ def test_new_cluster_is_refused_with_the_public_half_of_an_age_key(make, tmp_pat
     node.flags += (f"--backup-key-file={tmp_path / 'key'}",)
     node.start()
     assert node.wait_exit(SECONDS_MAX) == 1
-    assert "only a public key" in node.log.read_text().rpartition("\nkvshim: ")[2]
+    assert says(node.log.read_text().rpartition("\nkvshim: ")[2], wording("backup_key.public_only"))
 
 
 def test_new_log_in_postgresql_is_refused_but_a_further_front_end_is_not(tmp_path):
