@@ -83,7 +83,7 @@ def restore(url: object, data_dir: Path, *options: object, **named: Any) -> str:
 
 def restored_keys(url: object, *options: object, **named: Any) -> set[bytes]:
     """The keys that `kvshim restore` brings back."""
-    beside = () if "program" in named else ("--allow-running",)  # old versions do not look
+    beside = () if "program" in named else ("--allow-running",)  # old versions lack it
     with tempfile.TemporaryDirectory() as name:
         restore(url, Path(name, "data"), *beside, *options, **named)
         (path,) = Path(name, "data").glob("kv-*.db")

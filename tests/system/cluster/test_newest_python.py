@@ -49,7 +49,7 @@ def test_joined_cluster_serves_and_backs_up_on_the_newest_python(newest: Version
 
     wait_sender(tmp_path / "a")
     newest.output("backup", "now", "--data-dir=a")
-    assert restored_keys(backups, program=newest.program) == {b"key"}
+    assert restored_keys(backups, "--allow-running", program=newest.program) == {b"key"}
     for node in (c, b, a):
         node.stop()
 
