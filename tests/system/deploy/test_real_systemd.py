@@ -369,3 +369,20 @@ def test_service_waits_under_its_old_copy_until_that_is_unmounted(installed):
     assert_has_keys(installed, keys)
     assert (installed.show("MainPID"), installed.show("SubState")) == (pid, "running")
     assert installed.run(files) == before
+
+
+def test_service_on_an_old_image_holds_up_no_boot_and_waits_for_the_advised_command(installed):
+    back_up, stop = f"{KVSHIM} backup now", f"systemctl stop {UNIT}"
+    installed.run(f"{INSTALL} --backup-to=/var/backups/kvshim; {back_up}; {stop}")
+    installed.run(f"cp -a /var/lib/kvshim /var/image; systemctl start {UNIT}")
+    installed.run(f"{sys.executable} -c '{CALL % 'put'}'; {back_up}; {stop}")
+    installed.run("rm -r /var/lib/kvshim; mv /var/image /var/lib/kvshim")
+
+    installed.run(f"timeout 60 systemctl start {UNIT}")
+    assert "kvshim status" in installed.show("StatusText")
+    refusal = installed.run(f"! {INSTALL} 2>&1")
+    assert says(refusal, wording("outdated.later_writes"))
+
+    installed.paste(command_in(refusal, "serve-anyway"))
+    assert_has_keys(installed, [])
+    assert (installed.show("NRestarts"), installed.show("StatusText")) == ("0", "serving")
