@@ -267,7 +267,7 @@ class Acceptor:
         clock = asyncio.get_running_loop().time
         # All connections are checked at the same moments, so that an idle member wakes up once.
         while not await closed_within(connection, idle / 4 - clock() % (idle / 4)):
-            if self._links.is_overdue(clock() - connection.heard_at, idle):
+            if self._links.is_overdue(connection, clock() - connection.heard_at, idle):
                 connection.abort(f"no data received for {idle:g} s")
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

@@ -222,7 +222,7 @@ class _Pinger:
         if self._pinged_at <= connection.heard_at:
             connection.ping()
             self._pinged_at = now
-        elif self._links.is_overdue(now - self._pinged_at, options.dead_seconds):
+        elif self._links.is_overdue(connection, now - self._pinged_at, options.dead_seconds):
             connection.abort(f"no data received for {options.dead_seconds:g} s")
         self._due_at = now + options.ping_seconds - now % options.ping_seconds
         self.timer = self._loop.call_at(self._due_at, self._check)

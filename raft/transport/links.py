@@ -71,9 +71,17 @@ class Links:
         """Does a transfer to or from this member take seconds?"""
         return any(_transfer_seconds(each) >= SLOW_SECONDS for each in self._connections(member))
 
-    def is_overdue(self, silent_seconds: float, limit_seconds: float) -> bool:
-        """Is a connection's silence beyond its limit, and beyond what slow links explain?"""
+    def is_overdue(
+        self, connection: FrameConnection, silent_seconds: float, limit_seconds: float
+    ) -> bool:
+        """Is a connection's silence beyond its limit, and beyond what slow links explain?
+
+        Never while its own transfer moves, which a new connection would have to begin again.
+        """
         if silent_seconds <= limit_seconds:
+            return False
+        state = tcp_state(connection.sock)
+        if _backlog_seconds(connection, state) or _frame_patience(connection, state):
             return False
         return silent_seconds > min(self.patience(), CONNECTION_SECONDS_MAX)
 
@@ -83,7 +91,7 @@ class Links:
             with suppress(TimeoutError):
                 async with asyncio.timeout(limit_seconds):
                     return await connection.receive()
-            if self.is_overdue(time.monotonic() - connection.heard_at, limit_seconds):
+            if self.is_overdue(connection, time.monotonic() - connection.heard_at, limit_seconds):
                 raise TimeoutError
 
     def _connections(self, member: MemberId) -> list[FrameConnection]:

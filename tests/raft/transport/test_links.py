@@ -17,8 +17,8 @@ MEMBER = MemberId(2)
 @pytest.fixture
 def measured(monkeypatch):
     def links_with(state, backlog=0):
-        monkeypatch.setattr(module, "tcp_state", lambda _: state)
-        monkeypatch.setattr(module, "unacknowledged_bytes", lambda _: backlog)
+        monkeypatch.setattr(module, "tcp_state", lambda other: TcpState() if other else state)
+        monkeypatch.setattr(module, "unacknowledged_bytes", lambda other: 0 if other else backlog)
         links, connection = module.Links(), FrameConnection()
         connection.sock = None
         links.add(MEMBER, connection)
@@ -28,10 +28,15 @@ def measured(monkeypatch):
 
 
 async def test_acknowledged_backlog_is_progress_although_no_report_arrives(measured):
-    links, _ = measured(TcpState(1.2, silent_seconds=0.3, in_flight_bytes=20_000), 90_000)
+    links, connection = measured(TcpState(1.2, silent_seconds=0.3, in_flight_bytes=20_000), 90_000)
     assert links.since_progress(MEMBER) == 0.3
     assert links.is_slow(MEMBER)
-    assert not links.is_overdue(20, 1.5)
+    assert not links.is_overdue(connection, 60, 1.5)
+
+    links.add(MEMBER, starved := FrameConnection())
+    starved.sock = "another"
+    assert not links.is_overdue(starved, 20, 1.5)
+    assert links.is_overdue(starved, 31, 1.5)
 
 
 @pytest.mark.parametrize(
@@ -45,10 +50,10 @@ async def test_acknowledged_backlog_is_progress_although_no_report_arrives(measu
     ],
 )
 async def test_other_backlogs_are_no_progress(measured, state, backlog):
-    links, _ = measured(state, backlog)
+    links, connection = measured(state, backlog)
     assert links.since_progress(MEMBER) > STALL_SECONDS
     assert not links.is_slow(MEMBER)
-    assert links.is_overdue(5, 1.5)
+    assert links.is_overdue(connection, 5, 1.5)
 
 
 @pytest.mark.parametrize(
@@ -62,6 +67,7 @@ async def test_incomplete_frame_explains_silence_only_while_it_arrives_slowly(
     links, connection = measured(TcpState(silent_seconds=silent))
     connection.frame_began_at = connection.heard_at = time.monotonic() - began
     assert (links.patience_with(MEMBER) > began) == waits
+    assert links.is_overdue(connection, 60, 1.5) != waits
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
