@@ -15,7 +15,6 @@ from kvshim.store.backend.member_file import MemberNote, WaitNote, WaitReason, r
 
 def ways_on(proof: WaitNote, here: Machine, setup: NodeSetup) -> list[Step]:
     """Each way to end the wait. The one that gives up the newer data comes last."""
-    rejoin = [here.stop(), here.move_data_aside(), Step("add this machine to that cluster again")]
     ask = [here.stop(), Step("run `kvshim status --all` on one of them, and follow its steps")]
     match proof.kind:
         case WaitReason.EMPTY:
@@ -35,6 +34,9 @@ def ways_on(proof: WaitNote, here: Machine, setup: NodeSetup) -> list[Step]:
                 serve_own_data(here),
             ]
         case _:
+            loses = "any writes that only this cluster has"
+            join = Step("add this machine to that cluster again", loses=loses)
+            rejoin = [here.stop(), here.move_data_aside(), join]
             stop = Step("stop the nodes of the new cluster")
             serve = _serve(here, "", "the writes that only the new cluster has")
             return [

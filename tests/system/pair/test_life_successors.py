@@ -10,11 +10,12 @@ from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.logs import LogEvent
 from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, Previous
-from tests.support.terminal import commands_in, paste_all
+from tests.support.terminal import commands_in, paste_all, steps_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.damage import KEYS, keys_at
 from tests.system.cluster.joined_nodes import command, error_of, run, wait_on_nodes
 from tests.system.cluster.member import Member
+from tests.system.cluster.outdated import serve_anyway, wait_advice
 from tests.system.cluster.repairs import lines, store_of
 from tests.system.cluster.versions import previous, set_version
 from tests.system.pair.conftest import FormPair
@@ -69,6 +70,8 @@ def test_recovery_of_the_stale_node_points_to_the_newer_data(pair: Pair) -> None
     pair.restart(stale)
     pair.wait_writable(stale)
     pair.restart(winner)
+    assert len([step for step in steps_in(wait_advice(winner)) if step.loses]) == 2
+    serve_anyway(winner)
     keep = wording("diagnosis.keep_winners_data")
     wait_on_nodes(lambda: says(status_of(winner)["causes"][0]["advice"], keep), winner.tail)
 
