@@ -72,8 +72,6 @@ class Candidate:
     """It belongs to another history than this node's data, so their ends cannot be compared."""
     may_lack_more: bool = False
     """Later entries may have existed, of which no trace is left."""
-    needs_new_flags: bool = False
-    """The node cannot start on the result with its old flags."""
     surplus: str = ""
     """What it has beyond this node's data, in revisions and time; empty if that is unknown."""
     label: str = ""
@@ -118,7 +116,8 @@ class Candidate:
             command = machine.kvshim("recover", "--from-this-node", *options)
             command += f" {ACCEPT_LOSS}" if accepts_loss else ""
             steps.append(Step(text, command, machine, loses=loses, needs=Needs.STOPPED_NODE))
-        if machine.runner is Runner.SERVICE and not self.needs_new_flags:
+        # After a restore, clients may need certificates of a new CA, and the node new flags.
+        if machine.runner is Runner.SERVICE and not self.source:
             return [*steps, machine.start()]
         return [*steps, Step("start the node as that command says", machine=machine)]
 

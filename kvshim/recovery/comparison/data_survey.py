@@ -163,7 +163,6 @@ def _own(local: LocalData, here: Machine) -> Iterator[Candidate]:
             end=local.end,
             machine=here,
             source=_restore_options(local.store),
-            needs_new_flags=len(local.members) > 1,
             damage=damage,
         )
     if local.unmatched_store is not None:

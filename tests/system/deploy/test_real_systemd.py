@@ -382,6 +382,7 @@ def test_service_on_an_old_image_holds_up_no_boot_and_waits_for_the_advised_comm
     assert "kvshim status" in installed.show("StatusText")
     refusal = installed.run(f"! {INSTALL} 2>&1")
     assert says(refusal, wording("outdated.later_writes"))
+    assert says(refusal, wording("data_dir.advice_start_as_printed")), "a restore has a new CA"
 
     installed.paste(command_in(refusal, "serve-anyway"))
     assert_has_keys(installed, [])
