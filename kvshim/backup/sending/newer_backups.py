@@ -49,7 +49,8 @@ async def proof_of_newer_data(
     own = [each for each in own if label_of(host, each) not in host.left_histories()]
     lost = [each for each in own if resumed.left and not each.is_dismissed]
     is_rolled_back = bool(lost) and resumed.lost_revision is not None and not resumed.may_hold_one
-    lost_ms = min((each.ahead_ms for each in lost if each.ahead_ms is not None), default=0)
+    # The history that was sent last decides. Older ones are left from earlier rollbacks.
+    lost_ms = next((each.ahead_ms for each in lost if each.ahead_ms is not None), 0)
     if is_rolled_back and not (last_run.had_power_cut and lost_ms < LOST_MS_MAX):
         finding = f"its backups in {shown} hold later writes, so it runs on an old disk or a copy"
     elif _may_be_sent(state, own, last_run) and await _has_grown(own, look_again):

@@ -323,6 +323,22 @@ def test_failover_to_a_replica_needs_a_person_only_after_an_hour(node, minutes):
     assert put(node.target, KEY, b"third") > lost
 
 
+def test_short_loss_does_not_excuse_a_later_long_one_from_the_same_image(node):
+    first, second = image_of(node, "first"), image_of(node, "second")
+    write(node, b"lost")
+    node.kill()
+    put_back(node, first)
+    reboot(node.data)
+    started(node, b"new")
+    node.shift_clock(3 * 3600)
+    write(node, b"hours later", 3 * 3600)
+    node.kill()
+    put_back(node, second)
+    reboot(node.data)
+    node.start()
+    assert says(wait_advice(node), wording("outdated.later_writes"))
+
+
 @pytest.mark.parametrize("taken", ["stopped", "running", "running, in another boot"])
 def test_clone_waits_and_its_original_restarts(node, make, nas, taken):
     """Nobody writes, so only the original's uploads show that it runs."""
