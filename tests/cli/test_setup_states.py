@@ -1,5 +1,7 @@
 """Each cell of the table of states. conformance/distributions follows the refusals' steps."""
 
+from dataclasses import replace
+
 import pytest
 
 from kvshim.base.errors import KvshimError
@@ -12,7 +14,7 @@ from kvshim.host.service_settings import config_of
 from kvshim.host.state import HostState
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
-from kvshim.store.backend.member_file import Began
+from kvshim.store.backend.member_file import Began, WaitNote, WaitReason, change_member
 from tests.host.made_up import CONFIG, MadeUpHost
 from tests.support.distributions import SNAP, microk8s_files
 from tests.support.messages import pattern, wording
@@ -79,6 +81,16 @@ def test_join_in_each_state(machine, state, column, began):
     expected = CELLS[state][column]
     assert_gives(
         expected, lambda: check_before_joining(machine.config, token, VOTER, replaces=False)
+    )
+
+
+def test_join_on_an_old_member_of_a_recovered_cluster_names_the_way_on(machine):
+    machine.enter(HostState.NODE, Began.JOINED)
+    change_member(machine.data_dir, lambda note: replace(note, wait=WaitNote(WaitReason.RECOVERED)))
+    token = token_for(machine, is_own=True)
+    assert_gives(
+        wording("setup.replaced_cluster"),
+        lambda: check_before_joining(machine.config, token, VOTER, replaces=False),
     )
 
 

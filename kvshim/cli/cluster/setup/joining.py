@@ -27,6 +27,7 @@ from kvshim.host import service_settings
 from kvshim.host.state import Host
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
+from kvshim.store.backend.member_file import WaitReason, read_member
 
 
 def check_before_joining(config: Config, token: JoinToken, address: str, *, replaces: bool) -> None:
@@ -74,6 +75,8 @@ def _refuse_foreign_data(host: Host, token: JoinToken, address: str) -> None:
         return
     if pki.ca_fingerprint() != token.ca_fingerprint:
         raise refusals.own_cluster(host)
+    if (note := read_member(host.data_dir)) and note.wait.kind is WaitReason.RECOVERED:
+        raise refusals.replaced_cluster(host)
     if (joined := Joined.load(host.data_dir)) is None:
         if is_first_node(host.data_dir) and pki.node().holds(time.time()):  # else it may renew
             if is_own_host(url_of(address).host):

@@ -158,6 +158,13 @@ def own_cluster(host: Host) -> KvshimError:
     ).with_advice(steps)
 
 
+def replaced_cluster(host: Host) -> KvshimError:
+    """For a join on an old member of a recovered cluster, which has kept its CA."""
+    return KvshimError(
+        "this machine has the data from before the recovery, so it has not joined"
+    ).with_advice([*_data_aside(host), _REPEAT])
+
+
 def clone(host: Host, original: str) -> KvshimError:
     """For a join with the data of a member of the same cluster."""
     keep = Step("keep its data, and run this on the new machine", condition="if it is the original")
