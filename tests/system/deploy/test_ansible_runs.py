@@ -32,8 +32,9 @@ STAND_INS = {
           show) printf 'LoadState=loaded\\nActiveState=%s\\n' "$(cat /run/state || echo inactive)";;
           is-enabled) echo enabled;;
           start|restart) ! grep -q BROKEN /etc/default/kvshim || exit 1
+            touch /var/lib/kvshim/raft.db
             grep -q STATE= /etc/default/kvshim || ! test -e /run/backups || exit 0
-            touch /var/lib/kvshim/raft.db; echo active > /run/state;;
+            echo active > /run/state;;
         esac""",
     "kvshim": """
         case "$1" in
@@ -181,4 +182,4 @@ def test_first_host_waits_beside_backups_and_the_playbook_shows_its_status(a: Ho
     refused = play(a)
     assert refused.returncode != 0
     assert "run kvshim serve-anyway" in refused.stdout
-    assert not list(a.data.iterdir())
+    assert "STATE=" not in a.settings.read_text()

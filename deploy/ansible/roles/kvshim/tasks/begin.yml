@@ -37,4 +37,4 @@
 - name: Fail with the ways on if it waits beside such backups
   ansible.builtin.command:
     argv: [kvshim, status]
-    creates: "{{ kvshim_data_dir }}/raft.db"
+  changed_when: false
