@@ -241,7 +241,7 @@ def test_root_reads_the_backups_on_a_share_that_treats_it_as_nobody(boot):
             f"backup list {FOLDER}",
             f"backup verify {FOLDER}",
             f"history --from {FOLDER}",
-            f"restore --from {FOLDER} --data-dir /root/restored-{mode}",
+            f"restore --from {FOLDER} --data-dir /root/restored-{mode} --allow-running",
         ):
             run(machine, f"{squashed} kvshim {command}")
     assert machine.run("find /root/restored-* ! -user root") == ""
