@@ -10,7 +10,7 @@ import shlex
 from collections.abc import Iterable
 
 from kvshim.pb.etcd import rpc_pb2 as pb
-from tests.support.messages import says
+from tests.support.messages import says, wording
 from tests.system.weeks import users
 from tests.system.weeks.machine import EXISTING, Machine
 from tests.system.weeks.setups import Variant
@@ -95,6 +95,10 @@ def try_admit(site: Site, machine: Machine, line: str = "", voter: Machine | Non
         refusal = _try_add_empty(site, machine)
     else:
         refusal = _try_join(site, machine, voter or any_voter, line)
+    if says(refusal, wording("join.clock_differs")):
+        say(f"  as advised, on {machine.name}: check the clocks")
+        for each in site.machines.values():
+            each.shift_clock(0)
     if not refusal:
         welcome(site, machine)
     return refusal
