@@ -152,7 +152,7 @@ setup: $(SETUP) ## create .venv with kvshim and its development tools
 
 # An existing .venv keeps its Python: creating it again with another one would mix the two.
 $(SETUP): pyproject.toml requirements/dev.txt
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "kvshim needs Python 3.11 or newer: call make with PYTHON=/path/to/python3.11")'
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14) and "kvshim needs Python 3.14 or newer: call make with PYTHON=/path/to/python3.14")'
 	[ -x $(BIN)/python -a -x $(BIN)/pip ] || $(PYTHON) -m venv .venv
 	$(BIN)/python $(LOCKED)/dev.txt
 	$(BIN)/python $(PIP_INSTALL) --no-deps --no-build-isolation -e .

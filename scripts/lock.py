@@ -27,7 +27,7 @@ FILES = {
 }
 """The extras of each file. The other files take the versions of the first one."""
 
-PYTHONS = ("3.11", "3.12", "3.13", "3.14")
+PYTHONS = ("3.14",)
 MACHINES = ("x86_64", "aarch64")
 
 
