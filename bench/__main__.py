@@ -5,8 +5,6 @@ Builds the programs, runs the measurements, prints the table of goals, and saves
 error.
 """
 
-from __future__ import annotations
-
 import argparse
 import datetime
 import signal

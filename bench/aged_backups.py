@@ -5,8 +5,6 @@ are written directly. Their names and manifests are real, but their databases an
 except for those that a restore reads while planning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, replace

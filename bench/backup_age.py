@@ -4,8 +4,6 @@ One real node with 5,000 objects of 1 KiB resumes a day, a week and a year of ba
 folder and in a mock bucket served by this process. All times are CPU times.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

@@ -5,8 +5,6 @@ backups. For the hours before, which would take minutes, the product's writer ma
 straight from the same load, and the other files are empty. All times are CPU times.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

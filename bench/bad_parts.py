@@ -5,8 +5,6 @@ client updates a Lease again and again while the leader's disk worsens, or the b
 Saves its table for `bench.publish`.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os

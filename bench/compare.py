@@ -6,8 +6,6 @@ suspended. Name one program twice to see the noise that is left. Exits with 1 an
 response is wrong.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """What the demos share."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tempfile

@@ -5,8 +5,6 @@ and the two join commands that it prints then rebuild the cluster as of a chosen
 key is compared with the value that it had at that time.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 import shutil

@@ -5,8 +5,6 @@ leader is killed and restarted. The demo prints `kvshim status` before, during a
 failure, and the gap that the writers saw.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

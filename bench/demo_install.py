@@ -5,8 +5,6 @@ docs/deploying.md. Ansible then does the same on three other machines, and a sec
 change nothing.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

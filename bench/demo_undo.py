@@ -5,8 +5,6 @@ Secrets. The Kubernetes node is simulated. Once the deletion has been compacted 
 history` finds it in the backups, and the commands that `kvshim undo` prints are run as they are.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

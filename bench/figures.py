@@ -1,7 +1,5 @@
 """Computes medians, ratios and verdicts from the records of a run. Pure."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The measured figures and their goals, in display order. Pure data."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import Enum

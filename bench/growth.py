@@ -5,8 +5,6 @@ Prints CPU seconds and peak RSS of each step, summed over all processes of kvshi
 table for `bench.publish`. Blocking.
 """
 
-from __future__ import annotations
-
 import random
 import resource
 import subprocess

@@ -8,8 +8,6 @@ node joining a large store, on loopback and over a slow link.
 The run is saved in `build/bench` for `bench.publish`. Exits with 1 and a short error on failure.
 """
 
-from __future__ import annotations
-
 import argparse
 import datetime
 import os

@@ -3,8 +3,6 @@
 Blocking; the open-loop load runs on its own thread.
 """
 
-from __future__ import annotations
-
 import random
 import statistics
 import threading

@@ -1,7 +1,5 @@
 """Formats the results of `bench.ha` and their goals as Markdown. Pure."""
 
-from __future__ import annotations
-
 import statistics
 from typing import Any
 

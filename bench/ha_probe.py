@@ -4,8 +4,6 @@ A closed loop would block on calls that were lost with a dead leader, and so mea
 timeout. Each probed member has a thread that starts the calls; gRPC's threads record the responses.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -3,8 +3,6 @@
 They are read from the tables of bench/README.md, so they cannot differ from those.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

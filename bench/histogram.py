@@ -1,7 +1,5 @@
 """Computes quantiles of a Prometheus histogram between two scrapes. Pure."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

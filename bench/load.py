@@ -3,8 +3,6 @@
 Blocking; owns the child processes it starts.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

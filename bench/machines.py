@@ -5,8 +5,6 @@ They are connected by a bridge in an isolated network namespace; clients and Ans
 `Machines.namespace`. Needs root, and the Debian packages mmdebstrap and systemd-container.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

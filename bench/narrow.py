@@ -4,8 +4,6 @@ The limit applies to the incoming data of all connections together; responses ar
 proxy runs in its own process, so that it takes no time from the measuring process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ All nodes run on loopback, each with its own directory and ports. A `Nodes` owns
 it starts, and stops each by its pid. Blocking; for demos and measurements.
 """
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ slows all alike. The members' pids are printed, for `perf` and `strace`. Exits w
 error if a response is wrong or an event is missing.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

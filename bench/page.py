@@ -4,8 +4,6 @@ A section is the text between a comment such as `<!-- figures: load get -->`, wh
 measurements, and the next `<!-- end -->`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ Both clusters run throughout, with backups to a folder, and take the load in tur
 writes to the leader; 64 are spread over all members.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

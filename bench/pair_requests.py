@@ -4,8 +4,6 @@ Counts them between a real pair and a bucket, under writes and scrapes of the me
 backups' requests are left out. An hourly renewal counts as much as the one after a member's return.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

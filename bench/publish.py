@@ -4,8 +4,6 @@ A table of bench/README.md is replaced if the runs have all of its measurements,
 of all their rounds. Any other table stays as it is, with the version that it names.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Reports a run: as a table on the terminal, a file with all rounds, and a table for the manual."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import os

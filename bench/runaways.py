@@ -4,8 +4,6 @@ Each of four runaways continues for two minutes beyond the quota. Prints what `k
 types its commands, and saves a table for `bench.publish`.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -4,8 +4,6 @@ Only one server runs at a time, unless a measurement is `SideBySide`. Blocking; 
 directory, which is kept on failure.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """The size of the workload, as one immutable value: small, default or full."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

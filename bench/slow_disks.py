@@ -5,8 +5,6 @@ are counted under steady writes. The leader is then killed and restarted several
 to the next acknowledged write is measured. Saves its table for `bench.publish`.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import statistics

@@ -4,8 +4,6 @@ Three members with default timeouts and TLS share one line, so the value crosses
 once, at the leader, whether or not that times out. Prints a table for bench/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

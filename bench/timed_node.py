@@ -45,7 +45,7 @@ def time_loops(path: str) -> None:
     loop_class.__init__ = timed_init
 
 
-def _waits_in(task: "asyncio.Task[Any]") -> str:
+def _waits_in(task: asyncio.Task[Any]) -> str:
     names, step = [], task.get_coro()
     while hasattr(step, "cr_await"):
         names.append(step.__name__)

@@ -4,8 +4,6 @@ Blocking. Owns its directory and every server that it starts. The directory is k
 because it contains the logs.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

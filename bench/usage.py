@@ -1,7 +1,5 @@
 """Reads the resource usage of a running server from /proc (Linux only)."""
 
-from __future__ import annotations
-
 import os
 import platform
 import resource

@@ -4,8 +4,6 @@ kvshim runs from its sources, or from a build that make compiles from them. A me
 describes one version only if the sources do not change between its first and last round.
 """
 
-from __future__ import annotations
-
 import compileall
 import hashlib
 import subprocess

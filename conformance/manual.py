@@ -1,7 +1,5 @@
 """Sections of docs/dev/suites.md that are written from results."""
 
-from __future__ import annotations
-
 from tests.support.datastore import REPOSITORY
 
 PAGE = REPOSITORY / "docs" / "dev" / "suites.md"

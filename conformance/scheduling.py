@@ -4,8 +4,6 @@ Each file is a group, so that a worker starts its servers once, unless a test ha
 `xdist_group`. The Makefile runs the tests marked `alone` separately, without workers.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 ON_REQUEST = {"--users": "conformance/users", "--real-cluster": "conformance/real_cluster"}

@@ -3,8 +3,6 @@
 The last table of docs/metrics.md lists what may be missing. Times and sizes may differ in value.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

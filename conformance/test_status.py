@@ -1,7 +1,5 @@
 """`kvshim status --endpoints` works with any server of etcd's API, over TLS and as a user."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -3,8 +3,6 @@
 `kvshim/__init__.py` loads this when an import finds no file, so a node never does.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 from importlib.abc import Loader

@@ -3,8 +3,6 @@
 Each package enforces its own limits and reports a hit here. docs/limits.md has a row for each.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

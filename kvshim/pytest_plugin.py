@@ -4,8 +4,6 @@ Every pytest run in an environment with kvshim loads this module. So it imports 
 until a test uses a server, and it is outside `kvshim.testing`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The entries of one table row, encoded as length-prefixed commands."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

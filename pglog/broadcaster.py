@@ -4,8 +4,6 @@ Each front end has at most one call in flight; batches committed meanwhile are s
 call. A front end reads any batches that it misses from the database.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from dataclasses import replace
@@ -73,7 +71,7 @@ class _Follower:
                     answer = await self._calls.call(
                         self._member, ENTRIES, message.encode(), CALL_SECONDS
                     )
-                except (OSError, CallRefused, LogError):
+                except OSError, CallRefused, LogError:
                     await asyncio.sleep(backoff.next_pause())
                     if self._newest is None:
                         self._newest = newest

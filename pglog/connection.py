@@ -1,7 +1,5 @@
 """One thread's connection to the log, which is opened when it is needed."""
 
-from __future__ import annotations
-
 from pglog.database import Database
 from pglog.session import PostgresSession
 

@@ -1,7 +1,5 @@
 """Builds libpq's connection string. By default the server's certificate is verified."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl
@@ -44,7 +42,7 @@ def parse(address: str) -> dict[str, str]:
         address, own = names_file[1], {url_file.PARAMETER: unquote(names_file[2])}
     try:
         found = conninfo_to_dict(address)
-    except (ProgrammingError, UnicodeError):
+    except ProgrammingError, UnicodeError:
         raise LogError(
             "the address of the database cannot be read: expected"
             " postgresql://USER@HOST:PORT/DATABASE, with libpq parameters only"
@@ -90,7 +88,7 @@ def _current_credentials(file: Path) -> dict[str, str]:
     """Read the current user and password from the file; empty while it is being replaced."""
     try:
         found = parse(url_file.read_url(file)) if is_file(file) else {}  # a pipe is read once
-    except (OSError, ValueError, LogError):
+    except OSError, ValueError, LogError:
         return {}
     if "password" not in found:
         return {}

@@ -1,7 +1,5 @@
 """Finds the log in its database, creates it if asked to, and opens connections to it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 import uuid

@@ -6,8 +6,6 @@ old connection. After that, either the commit's row is in the log, or it never w
 commands are proposed again.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The table of entries: only the writer appends; the oldest rows are truncated."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The application's say in which front end writes. Safety never depends on it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pglog.options import FrontEnd

@@ -6,8 +6,6 @@ been applied by then never will be, and is resent. When a writer dies, clients w
 but no command is lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -162,7 +160,7 @@ class Forwarder:
             if refusal.code not in MAY_HAVE_BEEN_TAKEN:
                 taken = 0
             return False
-        except (OSError, LogError):
+        except OSError, LogError:
             self._reached = 0
             return False
         finally:

@@ -5,8 +5,6 @@ Other machines' clocks are therefore irrelevant, and a database outage does not 
 look dead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -10,8 +10,6 @@ each statement on the tables has one of three placeholders in a `where` clause:
 PostgreSQL evaluates the condition once, before it reads a row, and it is true or raises an error.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

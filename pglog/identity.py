@@ -1,7 +1,5 @@
 """Identifies the PostgreSQL server behind a connection, and tracks the timelines seen so far."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Read-only queries about the state of the database. Any thread."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """The leader record: the row that names the writer. Appends lock it, and take-overs change it."""
 
-from __future__ import annotations
-
 import uuid
 from dataclasses import dataclass, replace
 from functools import lru_cache

@@ -4,8 +4,6 @@ psycopg holds the interpreter's lock while libpq reads the password file and the
 share that hangs, that would stop every thread. So a thread reads them first (ADR 0053).
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Decides whether an epoch must begin by announcing lost entries. Pure; the log's thread."""
 
-from __future__ import annotations
-
 from pglog.identity import Stamp
 from pglog.leader_record import LeaderRecord
 

@@ -3,8 +3,6 @@
 The thread has its own connection, so that a front end in a long commit does not look dead.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from functools import partial

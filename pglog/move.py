@@ -3,8 +3,6 @@
 Blocking functions for any thread.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from pathlib import Path
 from typing import Final, Self

@@ -1,7 +1,5 @@
 """The interface by which the log's thread reports to the event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

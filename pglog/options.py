@@ -1,7 +1,5 @@
 """Options and hooks of `pglog.postgres_log.PostgresLog`, and its interfaces to the application."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path

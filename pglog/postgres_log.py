@@ -6,8 +6,6 @@ sends heartbeats and replaces a dead writer (`pglog.monitor`), "pglog-read"
 (`pglog.promotion_watcher`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress

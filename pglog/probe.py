@@ -4,8 +4,6 @@ Any thread. Each address gets a short-lived thread, so an unresponsive one does 
 others.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -1,7 +1,5 @@
 """The thread "pglog-promotion": notices a promotion while the old primary keeps running."""
 
-from __future__ import annotations
-
 import threading
 
 from pglog.database import Database

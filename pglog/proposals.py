@@ -4,8 +4,6 @@ A command leaves the queue when it is certainly in the log, or when another fron
 the log's thread uses the queue, and any thread its mailbox (`raft.mailbox`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, Self
 

@@ -5,8 +5,6 @@ wait for a commit's disk write. It does not need the writer, so reads continue w
 is replaced.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

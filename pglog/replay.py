@@ -4,8 +4,6 @@ If the log lacks that entry, the newest snapshot in the database replaces the st
 The log's thread.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 Only the thread "pglog" changes the role. Any thread may read `state`.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Final
 

@@ -4,8 +4,6 @@
 not create tables.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import Final

@@ -3,8 +3,6 @@
 Blocking methods for any thread. docs/adr/0033 has the reasons.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ calls libpq directly, because psycopg's cursors wait without a limit and make an
 expensive. One thread at a time.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import select

@@ -5,8 +5,6 @@ are incomplete, which can then no longer be completed. Blocking functions for an
 its own session.
 """
 
-from __future__ import annotations
-
 import json
 import uuid
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The thread has its own connection and pauses between two pieces, so that appends
 a new snapshot it truncates the log at the previous one.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable
@@ -82,7 +80,7 @@ class Snapshotter:
             return
         try:
             self._make(session)
-        except (_Stopped, SnapshotCancelled):
+        except _Stopped, SnapshotCancelled:
             pass
         except (LogError, OSError, DatabaseError) as error:
             self._note_failure(error)

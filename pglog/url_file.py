@@ -1,7 +1,5 @@
 """Reads the URL of the database from a file, such as a mounted Kubernetes Secret. Blocks."""
 
-from __future__ import annotations
-
 import codecs
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """The calls between front ends, and the encoding of their payloads."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -118,5 +116,5 @@ def decode_record(payload: bytes) -> LeaderRecord:
         return LeaderRecord(
             epoch, token.decode(), writer, payload[_LEAD.size :].decode(), log_id, 0
         )
-    except (struct.error, UnicodeDecodeError):
+    except struct.error, UnicodeDecodeError:
         raise Malformed from None

@@ -1,7 +1,5 @@
 """Increasing pauses between the attempts of something that keeps failing. Pure."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

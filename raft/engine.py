@@ -9,8 +9,6 @@ thread waits for the disk, the event loop keeps the peers informed for a limited
 (`raft.stalls`); a member whose disk hangs stops responding, and another member takes over.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """Keeps the names of earlier releases working after a field or a parameter was renamed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import wraps
 from operator import attrgetter

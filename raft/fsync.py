@@ -4,8 +4,6 @@ On macOS `fsync` only hands the bytes to the drive, and `F_FULLFSYNC` flushes th
 etcd does. SQLite's connections do the same by `PRAGMA fullfsync`.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -4,8 +4,6 @@ Raft identifies an entry by index and term. Members that run on older copies of 
 a second time, and begin each term with the same empty entry. So only equal data is proof.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Work that hangs on a mount never ends once that mount has been replaced, so it i
 mount. Only Linux lists its mounts; elsewhere the count stays until the work ends.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Sequence

@@ -6,8 +6,6 @@
 durable in the local log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Calls into the event loop from the log's other threads."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

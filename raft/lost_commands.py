@@ -6,8 +6,6 @@ proposed again. Forgetting a command is always safe: its outcome then stays unkn
 the core.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The raft thread's input: commands, taken in bounded batches, and actions to run."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable

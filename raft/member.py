@@ -5,8 +5,6 @@ its thread. For each Ready of `raft.core.ready`, `Member` sends the messages tha
 write, writes, sends the messages that waited for the write, and hands over committed entries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random

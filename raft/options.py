@@ -1,7 +1,5 @@
 """Options and hooks of a `raft.raft_log.RaftLog`, and the interface to its transport."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from math import inf

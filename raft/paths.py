@@ -4,8 +4,6 @@ Since Python 3.14, `Path.exists` and its relatives return False after any error,
 or a forbidden directory would look empty. These functions raise `OSError` then, on every Python.
 """
 
-from __future__ import annotations
-
 import errno
 import stat
 from pathlib import Path

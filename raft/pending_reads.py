@@ -1,7 +1,5 @@
 """Reads that wait for the core to confirm their index, all with one timer. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -10,8 +10,6 @@ The log's user may queue commands too while `ReplicatedLog.propose` raises `NoLe
 become known only after `propose` has returned.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Sequence
 from typing import Final

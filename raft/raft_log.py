@@ -3,8 +3,6 @@
 The thread "raft" owns the log's files, and shares the core with the event loop (`raft.engine`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque
@@ -174,7 +172,7 @@ class RaftLog:
             return
         try:
             await self._wait_for_transfer(await self._transfer_to_one_of(others))
-        except (NoLeader, ProposalDropped, TimeoutError):
+        except NoLeader, ProposalDropped, TimeoutError:
             return
         await asyncio.sleep(self._options.heartbeat_ticks * self._options.tick_seconds)
 
@@ -556,7 +554,7 @@ class RaftLog:
     def _read(self, context: int) -> None:
         try:
             self._engine.member.core.read_index(context)
-        except (NoLeader, TooManyReads):
+        except NoLeader, TooManyReads:
             self.reads_lost([context])
 
     # -- between event loop and raft thread

@@ -5,8 +5,6 @@ file. So each use reads on another thread, and gets the previous value unless th
 once. Nothing runs while the value is not used.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Recognizes errors of the system that pass by themselves, and that leave all data as it was."""
 
-from __future__ import annotations
-
 import errno
 from typing import Final
 

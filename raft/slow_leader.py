@@ -5,8 +5,6 @@ handover is an ordinary transfer, so safety does not depend on any measurement. 
 clock and no I/O.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The names of snapshots in transit. A start may delete these files, and no others. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

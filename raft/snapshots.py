@@ -5,8 +5,6 @@ time, and one to another member: many new members need no more disk space than o
 not wait for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Coroutine
 from contextlib import suppress

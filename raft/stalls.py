@@ -9,8 +9,6 @@ These messages commit nothing and confirm no read, so safety does not depend on 
 no I/O; all times are seconds of one clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

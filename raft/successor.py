@@ -4,8 +4,6 @@ A voter that has stopped is level with the others until the next write, and one 
 power or cable even keeps its connections. Only a fresh answer shows that a voter is there.
 """
 
-from __future__ import annotations
-
 from raft.core.progress import Flow
 from raft.interface import MemberId, NoLeader
 from raft.member import Member

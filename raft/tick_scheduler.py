@@ -5,8 +5,6 @@ the ticks before that one when this time comes, or before a message, which may r
 timers. The thread that uses the core calls it.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

@@ -3,8 +3,6 @@
 "Thesis" is Ongaro, "Consensus: Bridging Theory and Practice".
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass

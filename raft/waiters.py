@@ -4,8 +4,6 @@
 grows, such as the applied index. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from heapq import heappop, heappush
 

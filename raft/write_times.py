@@ -5,8 +5,6 @@ network, and needs nothing from the follower's version. No clock and no I/O; all
 of one clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 from typing import Final

@@ -1,7 +1,5 @@
 """Generates docs/commands.md from the commands' parsers: `python -m scripts.command_reference`."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator

@@ -5,8 +5,6 @@ differences from docs/compatibility.toml. `tests/project/test_compatibility.py` 
 stale, if an RPC is not served, or if a named test does not exist.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import pkgutil

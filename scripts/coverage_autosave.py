@@ -4,8 +4,6 @@ coverage.py saves when a process exits, but tests end many nodes with SIGKILL. W
 such a node loses only the lines that it first ran in its last second.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

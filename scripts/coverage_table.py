@@ -1,7 +1,5 @@
 """Prints line coverage by package from coverage.py's JSON report, for `make coverage`."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections import Counter

@@ -7,8 +7,6 @@ finds its own extensions by their names (docs/adr/0034-packages.md). Data and /e
 stay when the package is removed.
 """
 
-from __future__ import annotations
-
 import argparse
 import filecmp
 import gzip

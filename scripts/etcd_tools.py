@@ -4,8 +4,6 @@ The versions are those of conformance/etcd/go.mod, against which kvshim is teste
 module against go.sum, cross-compiles without a C compiler, and gives the same bytes each time.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -8,8 +8,6 @@ and Go builds etcd's tools. The build needs no container engine and no image reg
 foreign code.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

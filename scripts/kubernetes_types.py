@@ -13,8 +13,6 @@ version. The table holds names, numbers and types only, from three sources:
 `kvshim.inspection.kubernetes.table` describes the format.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

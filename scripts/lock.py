@@ -7,8 +7,6 @@ Python and machine. If a package has no wheel for one of them, the script names 
 nothing.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

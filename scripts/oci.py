@@ -4,8 +4,6 @@ The file is a tar of an OCI image layout, with Docker's older `manifest.json` be
 same content gives the same bytes: names are sorted, and times are fixed.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

@@ -6,8 +6,6 @@ passed with it. Logs stay in build/test-all. See docs/adr/0070-test-tiers.md.
 It needs only the standard library, and runs in the root of the checkout.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os
@@ -244,7 +242,7 @@ def _write_summary(parts: list[str], gate: list[str]) -> str:
         notes = _notes(part, result)
         rows.append([part, result.outcome, *times, result.commit, result.seed, tier, notes])
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+    lines = ["  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in rows]
     lines += ["", f"The logs are in {FOLDER}. Commit {RESULTS} to keep the results."]
     if failures := " ".join(failed()):
         lines.append(f"Fix the failures, commit, and run: make test-all PART='{failures}'")

@@ -14,8 +14,6 @@ class that claims a missing module cannot be pickled. The names in the descripto
 `etcd/rpc.proto`, so that the default descriptor pool and gRPC reflection agree.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

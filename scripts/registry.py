@@ -3,8 +3,6 @@
 It needs podman and Helm, both logged in. A failed command raises `CalledProcessError`.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import tempfile

@@ -4,8 +4,6 @@ Each step checks the work of those before it, and may be repeated. Only `publish
 anything outside the clone. It needs only the standard library, and runs in the checkout's root.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import json

@@ -4,8 +4,6 @@ It uses free loopback ports and temporary directories, so it can run beside `mak
 and their data are removed at Ctrl-C, at SIGTERM, and when the terminal or stdin is closed.
 """
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Generates docs/status-codes.md from the table of codes: `python -m scripts.status_codes`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The text and its colours are what `kvshim status` prints on a terminal, for a re
 members with a verified backup.
 """
 
-from __future__ import annotations
-
 import contextlib
 import html
 import os

@@ -3,8 +3,6 @@
 No program of the target runs during a build, so any machine can build for any target.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import shlex

@@ -4,8 +4,6 @@ The data is written by a real control plane with a simulated node. It needs what
 and `make test-all PART=browser` need, and Debian's pngquant and fonts-inter.
 """
 
-from __future__ import annotations
-
 import subprocess
 import time
 from pathlib import Path

@@ -8,8 +8,6 @@ modules needs no compiler, and an interrupted build resumes. `CC` names the nati
 `CFLAGS=-O0` compiles a slower wheel in a third of the time.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import fcntl

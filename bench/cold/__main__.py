@@ -1,7 +1,5 @@
 """Counts the reads, bytes and CPU time of each job on a store that exceeds the page cache."""
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

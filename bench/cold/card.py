@@ -1,7 +1,5 @@
 """Counts what a job does on cold machines, and computes an SD card's time for it. Blocking."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace

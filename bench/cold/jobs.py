@@ -1,7 +1,5 @@
 """The jobs that are counted. Each gets a site of its own, and yields its costs by name."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """A node with a filled store on a cold machine. Filled stores are cached. Blocking."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 import time

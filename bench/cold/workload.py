@@ -1,7 +1,5 @@
 """The objects of a large cluster, and its ten writes a second. The same in every run. Blocking."""
 
-from __future__ import annotations
-
 import base64
 import random
 from collections import deque

@@ -1,7 +1,5 @@
 """Backs up a server as its manual recommends, into a folder outside its volume. Blocking."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import replace
 from pathlib import Path

@@ -3,8 +3,6 @@
 Blocking. Every wait also checks that all of them still work.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Iterator, Sequence

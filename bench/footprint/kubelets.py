@@ -5,8 +5,6 @@ updates of its status and three Events. One thread watches the pods of all nodes
 send the requests when they are due.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import queue

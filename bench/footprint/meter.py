@@ -1,7 +1,5 @@
 """Measures what an action costs a server and its child processes. Blocking."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait

@@ -1,7 +1,5 @@
 """The objects of the simulated cluster, at about the sizes that real ones have. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from datetime import UTC, datetime
 

@@ -4,8 +4,6 @@ Each program is set up as its manual recommends: kvshim with `add-node` and `joi
 of members and their certificates. Blocking. A `Store` owns its processes.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence

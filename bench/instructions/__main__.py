@@ -4,8 +4,6 @@ It measures the compiled checkout and the previous release on this machine, sinc
 the compiler, on Python and on the CPU. `make bench-instructions` compiles the checkout first.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -4,8 +4,6 @@ One client sends one request at a time. The count leaves out the kernel, and say
 cache misses or about batches of concurrent requests.
 """
 
-from __future__ import annotations
-
 import itertools
 import queue
 import re

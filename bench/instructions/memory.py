@@ -4,8 +4,6 @@ Anonymous memory is the part that the kernel cannot drop. It is read at rest, wh
 released its caches, so a busy machine hardly changes it.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Iterator

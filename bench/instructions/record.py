@@ -1,7 +1,5 @@
 """`counts.toml`: the figures of past releases, and the reasons for which one may grow."""
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass

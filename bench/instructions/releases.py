@@ -1,7 +1,5 @@
 """Compiles an earlier release with its own Makefile and its own locked libraries."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

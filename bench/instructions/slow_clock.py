@@ -6,8 +6,6 @@ the node's timers would count as part of it, and the node would take the paths f
 The first argument is a number that chooses a layout of memory. The others are kvshim's.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

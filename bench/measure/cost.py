@@ -4,8 +4,6 @@ For a put: CPU at low concurrency, CPU when uncompiled, and disk writes. For a k
 lease's renewal: CPU.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from dataclasses import replace

@@ -5,8 +5,6 @@ writes to its next compaction. So one whole cycle is measured in real time. The 
 sent at full speed and not counted. bench/README.md describes the method.
 """
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Compares reads at an old revision with reads at the current one."""
 
-from __future__ import annotations
-
 from bench.trial import Measurement, Outcome, Trial
 from tests.support.datastore import Kind
 

@@ -4,8 +4,6 @@ Both get the same load: writes go to the first instance, gets and watches to eit
 also measures the writes of a single front end and of a single Raft member, on the same disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Measures the activity and memory of an empty, idle server."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import asdict
 

@@ -1,7 +1,5 @@
 """Measures `kvshim du`, `history`, `sql` and `ui` on a large store, beside a node that writes."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import subprocess

@@ -3,8 +3,6 @@
 bench/README.md describes the method.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections import Counter
@@ -79,7 +77,7 @@ def three(scale: Scale, contenders: Sequence[Contender], directory: Path) -> lis
         rests = [watch.stop() for watch in watches]
         for plane in planes:
             plane.require_running_pods(scale.kube_pods)
-    return list(map(_outcome_of_three, loads, rests))
+    return list(map(_outcome_of_three, loads, rests, strict=False))
 
 
 def _make_pods(plane: ControlPlane, scale: Scale) -> Span:
@@ -151,7 +149,7 @@ def one(scale: Scale, contenders: Sequence[Contender], directory: Path) -> list[
         spans, written = _watch_idle(stores, disks, scale.kube_idle_seconds)
         for plane in planes:
             plane.require_running_pods(0)
-    return list(map(_outcome_of_one, alone, spans, written, disks))
+    return list(map(_outcome_of_one, alone, spans, written, disks, strict=False))
 
 
 def _watch_idle(

@@ -1,7 +1,5 @@
 """Measures kvshim's event loop lag while all long-running operations run at once."""
 
-from __future__ import annotations
-
 from bench import histogram
 from bench.load import LoadError
 from bench.trial import Measurement, Outcome, Trial

@@ -1,7 +1,5 @@
 """Runs the usual load on a large store: lists, watches during lists, and peak memory."""
 
-from __future__ import annotations
-
 from bench.measure.small import rates
 from bench.trial import Measurement, Outcome, Trial
 

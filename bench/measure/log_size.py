@@ -4,8 +4,6 @@ The run includes a long `pg_dump`. A dump holds a snapshot of the database, so r
 meantime free no space. The dump is slowed down by delaying its reader.
 """
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 The load generator runs on its own thread; the calling thread samples and compacts.
 """
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 bench/README.md describes the method.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

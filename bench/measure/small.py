@@ -1,7 +1,5 @@
 """Runs a kube-apiserver's load on a small store: rates, lists and watches, with and without TLS."""
 
-from __future__ import annotations
-
 from bench.load import WRITES, Phase, cpu_us
 from bench.trial import SHORT_ROUNDS, Figures, Measurement, Outcome, Trial
 from tests.support.datastore import Kind

@@ -1,7 +1,5 @@
 """Measures the time from process start to the first response, with a large store."""
 
-from __future__ import annotations
-
 import sqlite3
 import statistics
 from collections.abc import Iterator

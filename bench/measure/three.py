@@ -1,7 +1,5 @@
 """Measures three members on one machine: their total throughput, and their activity when idle."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import asdict
 

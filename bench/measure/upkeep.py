@@ -1,7 +1,5 @@
 """Measures single compactions, a full backup and a large delete. All stores run at once."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

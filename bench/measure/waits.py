@@ -3,8 +3,6 @@
 One server runs at a time, so that none delays another. bench/README.md describes the method.
 """
 
-from __future__ import annotations
-
 import json
 import statistics
 import subprocess

@@ -4,8 +4,6 @@ The relay runs on the test's event loop. Bytes are counted from the moment when 
 over all connections of a direction.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator
@@ -95,7 +93,7 @@ class Relay:
             finally:
                 self._open.discard(out)
                 out.transport.abort()
-        except* (OSError, EOFError, _ConnectionCut):
+        except* OSError, EOFError, _ConnectionCut:
             pass
         finally:
             self._open.discard(writer)

@@ -4,8 +4,6 @@ The environment gives all credentials. Without them, the library under test woul
 which clouds identify their machines.
 """
 
-from __future__ import annotations
-
 import base64
 import fcntl
 import hmac

@@ -1,7 +1,5 @@
 """Backups have the format of `age`: each program decrypts what the other encrypted."""
 
-from __future__ import annotations
-
 import io
 import shutil
 import subprocess

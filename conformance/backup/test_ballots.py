@@ -1,7 +1,5 @@
 """At most one voter wins a ballot, on every supported object store."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 

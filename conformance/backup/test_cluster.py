@@ -1,7 +1,5 @@
 """A node sends backups to an object store, through an outage, and another node is restored."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

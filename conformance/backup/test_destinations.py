@@ -1,7 +1,5 @@
 """Backups round-trip through every supported object store, by the methods of `Destination`."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import uuid

@@ -1,7 +1,5 @@
 """Environments of operators: endpoints, private CAs, proxies, and variables with quotes."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path

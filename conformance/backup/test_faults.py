@@ -3,8 +3,6 @@
 A relay between them closes connections at any byte, is silent or slow, or answers itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

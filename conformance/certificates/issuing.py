@@ -45,7 +45,7 @@ class Pair:
 
     cert: Path
     key: Path
-    issuer: "Pair | None"
+    issuer: Pair | None
 
     def read(self):
         return x509.load_pem_x509_certificate(self.cert.read_bytes())

@@ -1,7 +1,5 @@
 """`python -m conformance.differential`: compares random requests on etcd and kvshim."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

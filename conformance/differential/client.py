@@ -1,7 +1,5 @@
 """One server of the pair, and a client without retries and defaults. Blocking."""
 
-from __future__ import annotations
-
 import queue
 import threading
 import time

@@ -1,7 +1,5 @@
 """Compares two transcripts of one sequence, and describes the first difference."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ and member are equal. Ids that a server chose (leases, added members) are compar
 `compare.py` gives them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Generates random sequences of requests, each from its own seed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

@@ -4,8 +4,6 @@ meet.
 There are at most twelve keys: etcd sorts with Go's pdqsort, which is stable up to that number.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

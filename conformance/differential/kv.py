@@ -1,7 +1,5 @@
 """Random steps of KV: ranges, puts, deletes, transactions, compactions, and hashes after them."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Random steps of all other services: leases, watches, users, members, maintenance, recipes."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Two servers with the same start: etcd as the reference, and the one under test."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import dataclass
 from pathlib import Path

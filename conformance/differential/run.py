@@ -14,8 +14,6 @@ Nothing depends on time: before an answer could depend on the progress of a watc
 until the server has reported that the watcher's stream is up to date.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias

@@ -4,8 +4,6 @@ It first leaves out steps, in smaller and smaller groups, then fields, list item
 the other steps. Any difference counts, since a shorter way to another one is equally useful.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Iterator
 

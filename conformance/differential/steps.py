@@ -13,8 +13,6 @@ that is known only during a run is a dict with one key that begins with `$`:
     {"$text": 500}   a text of this many bytes
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ watcher are compared one by one. This module also checks that no header promises
 watcher has received.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from typing import Any

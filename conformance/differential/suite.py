@@ -5,8 +5,6 @@ See `python -m conformance.differential --help`. A sequence with a difference ru
 servers, is made as short as possible, and is written to `found/`, where it becomes a test.
 """
 
-from __future__ import annotations
-
 import hashlib
 import multiprocessing
 import sys

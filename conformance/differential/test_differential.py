@@ -3,8 +3,6 @@
 The suite can tell servers apart: it finds differences in kine at once.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The initial corpus: what real clients send, generated again at each run and always the same."""
 
-from __future__ import annotations
-
 import gzip
 import random
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ report are caught here. Pure code except for `http_1`, which needs an event loop
 `dqlite`, which needs temporary files.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Iterator
@@ -86,7 +84,7 @@ def fields(data: bytes) -> None:
         expected: list[tuple[bytes, bytes]] | None
         try:
             expected = [(bytes(n), bytes(v)) for n, v in theirs.decode(block, raw=True)]
-        except (HPACKError, IndexError, ValueError):
+        except HPACKError, IndexError, ValueError:
             expected = None
         try:
             read = ours.decode(block)

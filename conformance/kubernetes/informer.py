@@ -41,7 +41,7 @@ class Informer:
     _stopping: threading.Event = field(default_factory=threading.Event)
     _thread: threading.Thread | None = None
 
-    def __enter__(self) -> "Informer":
+    def __enter__(self) -> Informer:
         self._thread = threading.Thread(target=self._run, name=f"informer {self.path}", daemon=True)
         self._thread.start()
         if not self._listed.wait(JOIN_SECONDS_MAX):

@@ -53,7 +53,7 @@ class Kubectl:
         return [line.partition("/")[2] for line in lines]
 
     @contextmanager
-    def watch(self, *arguments: str) -> Iterator["KubectlWatch"]:
+    def watch(self, *arguments: str) -> Iterator[KubectlWatch]:
         """Run `kubectl get ... -w` inside the block."""
         out = self.directory / f"watch-{time.monotonic_ns()}.json"
         command = self._command(("get", *arguments, "-w", "--output-watch-events", "-o", "json"))

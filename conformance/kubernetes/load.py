@@ -1,7 +1,5 @@
 """Writers that keep an API server busy, and remember what it acknowledged."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -1,7 +1,5 @@
 """`make pair-faults`: faults on real pairs under load, and their pauses."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A bucket behind a relay that records requests, and can hang. The relay has its own thread."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

@@ -1,7 +1,5 @@
 """Runs `kvshim import`, and starts a node on the result."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

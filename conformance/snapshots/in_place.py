@@ -1,7 +1,5 @@
 """etcd's restore recipe, and what a node makes of it."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path

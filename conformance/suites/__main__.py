@@ -5,8 +5,6 @@ one passes that is in it. Unexpected failures are repeated on etcd, to show whet
 machine is to blame. etcd's results never change the exit code.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

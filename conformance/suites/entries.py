@@ -4,8 +4,6 @@ etcd's checker of histories needs all requests in the order in which they took e
 `InternalRaftRequest`, whose fields hold the same messages as kvshim's commands.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from base64 import b64encode

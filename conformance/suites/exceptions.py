@@ -3,8 +3,6 @@
 The list is complete. docs/dev/suites.md shows it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 FAILPOINTS = "requires failpoints, which etcd's release builds also lack"

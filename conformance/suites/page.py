@@ -1,7 +1,5 @@
 """The section of docs/dev/suites.md about etcd's own tests: `python -m conformance.suites.page`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 

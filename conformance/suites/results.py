@@ -1,7 +1,5 @@
 """The results of etcd's tests, and those that need an explanation. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

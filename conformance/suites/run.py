@@ -5,8 +5,6 @@ concurrently, on etcd and on kvshim, and reach only what they started. When a te
 processes end too.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Only kvshim's results decide the exit code of `make suites`. No test of etcd runs here."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import pytest

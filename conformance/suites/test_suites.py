@@ -3,8 +3,6 @@
 The tests give servers only seconds to start and to answer, so no other test runs meanwhile.
 """
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -77,7 +77,7 @@ class Node(Server):
     def log(self) -> Path:
         return self.directory / "etcd.log"
 
-    def prepare(self, first: "Node | None") -> None:
+    def prepare(self, first: Node | None) -> None:
         """Create kubeadm's certificates. For `kubeadm join`, the CA comes from the first node."""
         folder = self.directory / "pki" / "etcd"
         folder.mkdir(parents=True)
@@ -100,7 +100,7 @@ class Node(Server):
         self.kubeadm("init", "phase", "etcd", "local", "--dry-run", config)
         self.start()
 
-    def join(self, others: "list[Node]") -> None:
+    def join(self, others: list[Node]) -> None:
         """kubeadm adds a learner, writes the pod, and promotes the member once it has caught up."""
         command = [*self.inside, str(binary("kubeadm")), *self.change("join-etcd", others)]
         with subprocess.Popen(command) as joining:
@@ -110,11 +110,11 @@ class Node(Server):
             self.start()
             assert joining.wait(JOIN_SECONDS_MAX) == 0, self.tail()
 
-    def reset(self, others: "list[Node]") -> None:
+    def reset(self, others: list[Node]) -> None:
         """kubeadm removes the member. Its process decides itself what to do then."""
         self.kubeadm(*self.change("reset-etcd", others))
 
-    def change(self, command: str, others: "list[Node]") -> list[str]:
+    def change(self, command: str, others: list[Node]) -> list[str]:
         """Arguments for the program in conformance/kubeadm, which adds to kubeadm's commands."""
         config = f"{self.directory}/kubeadm.yaml"
         return [command, config, str(self.directory), *(other.endpoint for other in others)]

@@ -3,8 +3,6 @@
 The navigation is that of docs/README.md: its headings, and the pages that each section links to.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -5,8 +5,6 @@ A command makes a call with `AdminClient.call`; a component answers it with `CAL
 different versions, so names and keys never change, and a new field needs a default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto

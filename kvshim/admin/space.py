@@ -1,7 +1,5 @@
 """What `kvshim status` knows about a store that is filling up. Pure; see `status` for the JSON."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace

@@ -5,8 +5,6 @@ the keys. A field with a default is one that an older version does not send. Tim
 format of RFC 3339, unless their name ends in `_ms`: those are Unix times, and 0 means never.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum

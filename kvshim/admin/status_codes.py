@@ -7,8 +7,6 @@ not listed here, so `Cause.code` is a string, and `rule_of` accepts any.
 kvshim/cli/status_codes.toml.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, StrEnum, auto, unique

@@ -1,7 +1,5 @@
 """Advice about Kubernetes' control plane, on machines that `kvshim setup` has made. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What the operator can do about lost or damaged data that kvshim cannot replace. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds out which machine this is, and what runs its node."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

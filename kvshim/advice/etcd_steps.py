@@ -1,7 +1,5 @@
 """Steps for a data directory that holds, or has held, etcd's folder `member` (ADR 0062). Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Final

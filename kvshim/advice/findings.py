@@ -1,7 +1,5 @@
 """Adds the steps to the findings of the store and of the flags, which know no runner."""
 
-from __future__ import annotations
-
 from kvshim.advice.damage_steps import MOUNT_DISK, start_empty
 from kvshim.advice.detection import own_machine
 from kvshim.advice.etcd_steps import convert

@@ -1,7 +1,5 @@
 """A machine on which advice is followed, and the steps that depend on its runner. Pure."""
 
-from __future__ import annotations
-
 import os.path
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace

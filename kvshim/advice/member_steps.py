@@ -1,7 +1,5 @@
 """The steps that remove or replace a member. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final

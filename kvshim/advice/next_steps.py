@@ -1,7 +1,5 @@
 """What follows `recover`, `restore` and `import` where the node is not started by hand."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 

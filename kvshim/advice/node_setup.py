@@ -3,8 +3,6 @@
 A node records them in `member.json`, where `kvshim recover` finds them. They hold no secrets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace

@@ -4,8 +4,6 @@ The chart gives one name to its StatefulSet and to the ConfigMap of the pods' va
 has the name of its pod, and its data is in the claim data-POD.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

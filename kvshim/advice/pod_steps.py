@@ -1,7 +1,5 @@
 """Steps for the Helm chart and the Compose files, in which an empty node joins by itself. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from kvshim.advice.machine import Machine

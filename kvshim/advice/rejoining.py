@@ -1,7 +1,5 @@
 """The steps that add a machine to a cluster again, with an empty directory. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from enum import Enum, auto
 from typing import Final

@@ -1,7 +1,5 @@
 """Says why an automatic repair may not begin, and how to allow it. Any thread."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

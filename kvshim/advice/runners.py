@@ -5,8 +5,6 @@ A new runner needs a name in `Runner`, a row in `RUNNERS`, and a test in `detect
 --quota-backend-bytes={quota}.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -3,8 +3,6 @@
 The library is loaded with the first password, so that a node without users saves its memory.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.errors import PasswordTooLong

@@ -1,7 +1,5 @@
 """The key ranges of permissions, merged into disjoint ranges. Pure, any thread."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable
 

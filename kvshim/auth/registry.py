@@ -1,7 +1,5 @@
 """The current users, permissions and tokens of this member, for every thread."""
 
-from __future__ import annotations
-
 from kvshim.auth.simple_tokens import SimpleTokens
 from kvshim.auth.state import AuthState
 

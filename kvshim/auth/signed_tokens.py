@@ -4,8 +4,6 @@ They are etcd's (`server/auth/jwt.go`), with the claims `username`, `revision` (
 permissions at the login) and `exp`. Imported only for `--auth-token=jwt`, since PyJWT takes memory.
 """
 
-from __future__ import annotations
-
 import json
 import time
 import warnings
@@ -53,7 +51,7 @@ class SignedTokens:
         """The token's user. Raises `InvalidAuthToken` for an invalid or expired token."""
         try:
             claims = json.loads(self._signatures.decode(token, self._verifying, [self._method]))
-        except (jwt.PyJWTError, ValueError):
+        except jwt.PyJWTError, ValueError:
             raise InvalidAuthToken from None
         if not isinstance(claims, dict) or not _is_valid_now(claims):
             raise InvalidAuthToken
@@ -118,7 +116,7 @@ def _read(path: Path | None) -> bytes:
 def _private_key(pem: bytes, config: SignedTokenConfig) -> _Private:
     try:
         key = load_pem_private_key(pem, None)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         key = None
     if not isinstance(key, _Private):
         raise StartupError(

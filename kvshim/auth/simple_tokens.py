@@ -6,8 +6,6 @@ login late does not begin the token's lifetime again. The apply thread writes th
 reads them.
 """
 
-from __future__ import annotations
-
 import secrets
 import string
 import threading

@@ -4,8 +4,6 @@ Immutable, so any thread may read it. Rules, their order and their errors are et
 (`server/auth/store.go`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType

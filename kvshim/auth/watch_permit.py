@@ -1,7 +1,5 @@
 """Checks an open watch again whenever users or roles have changed (ADR 0017). Event loop."""
 
-from __future__ import annotations
-
 from kvshim.auth.registry import AuthRegistry
 from kvshim.auth.state import CallerIdentity
 from kvshim.base.errors import RequestError, WatchNotPermitted

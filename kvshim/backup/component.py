@@ -3,8 +3,6 @@
 Members without `--backup-to` also answer the calls of members that have it. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ It exits when the node that started it does, and reads none of the node's data e
 its job names. It runs at a low priority, unless the sender waits for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -3,8 +3,6 @@
 This module knows no runner: `kvshim.advice` makes the steps that depend on one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace

@@ -5,8 +5,6 @@ exit. So each call runs on a daemon thread of its own. While `HANGING_MAX` calls
 new ones fail at once (ADR 0053).
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

@@ -4,8 +4,6 @@ asyncio's own subprocesses need a thread each on Python 3.11. If the system gran
 refuses the thread, asyncio loses the child, which then waits for its input for ever.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """Commands and environments for other Python processes that run kvshim. Any thread."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping

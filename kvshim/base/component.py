@@ -3,8 +3,6 @@
 `kvshim.node.components` creates the components, and stops whatever runs outside `run`. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import Any, Protocol, TypeAlias, runtime_checkable

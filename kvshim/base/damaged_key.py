@@ -1,7 +1,5 @@
 """The damaged key that was found last, for `kvshim status` and notifications. Any thread."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

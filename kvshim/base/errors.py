@@ -4,8 +4,6 @@ Only `api/` and the transports turn them into a gRPC status. Codes and texts are
 (`api/v3rpc/rpctypes`), because clients match on them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import IntEnum

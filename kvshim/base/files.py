@@ -5,8 +5,6 @@ draft, and then takes `publish`. No other module of kvshim renames a file. All f
 `OSError`, unless they say otherwise.
 """
 
-from __future__ import annotations
-
 import os
 from io import BufferedRandom
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Options of the C library's heap. Where it has none, they are ignored."""
 
-from __future__ import annotations
-
 import ctypes
 
 _M_TRIM_THRESHOLD = -1  # malloc.h

@@ -8,8 +8,6 @@ dataclass, `X | None`, `Sequence[X]`, `tuple[X, ...]`, `list[X]` or `Mapping[str
 read from annotations, so a report cannot be defined in a module that mypyc compiles.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

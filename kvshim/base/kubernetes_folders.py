@@ -4,8 +4,6 @@ The folder of a built-in resource is its plural, with the exceptions below; that
 resource is `<group>/<plural>`. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

@@ -3,8 +3,6 @@
 `kvshim.advice.detection` concludes from them what runs the node.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from functools import cache

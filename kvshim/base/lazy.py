@@ -10,8 +10,6 @@ A module names them twice, for the type checker and for the running program:
 `tests/node/test_idle.py` lists what a serving node must not load.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Messages name a page as in the repository, such as docs/helm.md#grow. Where they
 `reading_notes` adds the command that shows it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

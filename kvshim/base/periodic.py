@@ -1,7 +1,5 @@
 """Periodic work on the event loop: check, compare, correct, and wait for the next time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

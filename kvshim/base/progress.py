@@ -1,7 +1,5 @@
 """How a library reports the progress of long work to a command."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 

@@ -10,8 +10,6 @@ produce this form. All other bytes raise `NotPlain`. protobuf then parses them, 
 for the log, so that no two parsers can disagree about unusual bytes. Pure; any thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, TypeAlias, TypeVar
 

@@ -5,8 +5,6 @@ handler on the event loop and sends what it returns; `base.errors.RequestError` 
 a handler fails a call. Everything here belongs to the event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass

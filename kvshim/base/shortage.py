@@ -3,8 +3,6 @@
 Such a failure ends one attempt, and nothing else (ADR 0042). Any thread, unless stated otherwise.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final, TypeVar

@@ -6,8 +6,6 @@ lock, and the child keeps the node's ports and the lock of its data directory. S
 `spawner` starts all children. It has its own, empty table of descriptors (ADR 0053).
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import gc

@@ -5,8 +5,6 @@ stored and passed on unchanged, and escaped where they are shown: the log and `k
 apply `printable` to everything. A value inside an advised command goes through `shell`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

@@ -1,7 +1,5 @@
 """Starts threads so that a refusal by the system leaves nothing half done. Any thread."""
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Plain values: nothing here reads a clock, a disk or a socket. Safe on every thread.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final, NamedTuple, NewType
 

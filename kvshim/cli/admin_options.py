@@ -1,7 +1,5 @@
 """Options and helpers for the commands that work on a local node, such as `--data-dir`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 Only the timer of the drop-in runs this command, so the table of commands does not list it.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import time

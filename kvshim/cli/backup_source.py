@@ -1,7 +1,5 @@
 """Options and helpers of commands that read backups: the destination and the key."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

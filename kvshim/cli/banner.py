@@ -3,8 +3,6 @@
 Pure text, made from the configuration.
 """
 
-from __future__ import annotations
-
 from kvshim.base.text import shell
 from kvshim.config import Config, TransportKind, Url
 

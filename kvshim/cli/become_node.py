@@ -4,8 +4,6 @@ The node then does not hold the command's libraries, nor a join token in its arg
 keeps its id, its environment and its standard streams.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ An exception from a signal handler could be lost together with the interrupted s
 loop, which would then wait forever.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

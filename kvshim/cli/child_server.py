@@ -4,8 +4,6 @@
 whatever reason, the node stops and the directory is removed.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

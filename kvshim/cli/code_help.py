@@ -1,7 +1,5 @@
 """The explanations of status codes, for `kvshim help CODE` and for the manual's reference."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from functools import cache

@@ -5,8 +5,6 @@ come from the module's `click_command`, or from its `SYNTAX` if it parses its ow
 with two words is a subcommand, to which the first word's module dispatches.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import takewhile
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Reports whether this is the compiled build (docs/adr/0020-compiled.md)."""
 
-from __future__ import annotations
-
 from raft.core import log
 
 

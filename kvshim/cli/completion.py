@@ -4,8 +4,6 @@ The script contains all commands and flags, so that a Tab does not start Python.
 finds the command from the first two words, then offers that command's words, options or values.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Asks at the terminal for a backup destination and its credentials."""
 
-from __future__ import annotations
-
 import getpass
 import sys
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ Advice comes from its configuration. Where that cannot be read, names are left t
 kvshim.migration is imported late, because it loads grpc.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

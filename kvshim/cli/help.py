@@ -4,8 +4,6 @@ On a terminal the overview fits one screen. Piped, or called as `etcd`, it also 
 because programs such as Kubernetes' envtest search `etcd --help` for the flags they may pass.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -4,8 +4,6 @@ A first argument that is not a flag names a command of `kvshim.cli.commands`. Th
 command's module are imported only then, so that starting a node loads nothing unnecessary.
 """
 
-from __future__ import annotations
-
 import errno
 import gc
 import os

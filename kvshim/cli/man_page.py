@@ -1,7 +1,5 @@
 """The man page kvshim(1) in roff, as `kvshim help man` prints it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`kvshim help manual`: the list of pages, a page, or one of its sections, as Markdown."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Stops this machine's kvshim and K3s for a restore, and starts K3s after it (ADR 0075)."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack

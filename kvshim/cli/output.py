@@ -1,7 +1,5 @@
 """The output of all commands. Nothing else calls `print`, so control characters get escaped."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -88,4 +86,4 @@ def table(rows: Sequence[Sequence[str]]) -> list[str]:
     """Lines with aligned columns. Cells are never wrapped or truncated, since users copy them."""
     cells = [list(map(printable, row)) for row in rows]
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in cells]
+    return ["  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in cells]

@@ -1,7 +1,5 @@
 """The text of a migration's plan, and its file."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Questions at the terminal. Without one, each says how to give the answer instead."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import sys

@@ -1,7 +1,5 @@
 """`kvshim report`: writes one file for a bug report. It opens no store, and takes no lock."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

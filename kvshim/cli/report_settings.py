@@ -3,8 +3,6 @@
 Reads /proc, the service's variables, a config file and the files of URLs. Any thread.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

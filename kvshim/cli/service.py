@@ -5,8 +5,6 @@ package includes the unit. Without the package, the command writes one for the i
 The command needs root. Running it again changes the given settings.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import pwd

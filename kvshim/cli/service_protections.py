@@ -1,7 +1,5 @@
 """Keeps `setup` and `install-service` from saving settings that drop a protection (ADR 0078)."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 systemd's `LoadCredential=` could do this, but it fails the start when a file is missing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -5,8 +5,6 @@ some callbacks, such as the one that releases importlib's module locks. There th
 immediately, without cleanup.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Keeps commands from waiting silently for a backup destination that hangs. No event loop."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Runs on the main thread without an event loop. `run_node` owns everything after that.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping, Sequence

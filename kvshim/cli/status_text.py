@@ -1,7 +1,5 @@
 """The text of `kvshim status`: the verdict, the problems, and then what is worth knowing."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Output for a user who has run the command with sudo, and whose own shell is not root's."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

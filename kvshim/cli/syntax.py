@@ -1,7 +1,5 @@
 """Describes commands and node flags in one form, for help, completion and the man page."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator
 from importlib import import_module

@@ -1,7 +1,5 @@
 """The systemd service `kvshim`: its unit and files, start and stop. Runs as root."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import pwd

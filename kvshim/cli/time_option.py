@@ -1,7 +1,5 @@
 """Parses a time as people write it: with its zone, as an age, or as a program printed it."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta

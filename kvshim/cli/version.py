@@ -4,8 +4,6 @@ Scripts look for the line `etcd Version:` to learn which flags they may give. Th
 says which data the program opens, and which members it works with (docs/upgrading.md).
 """
 
-from __future__ import annotations
-
 import platform
 from collections.abc import Iterator, Sequence
 from importlib.metadata import version

@@ -4,8 +4,6 @@ The command runs in the foreground: it has this process's terminal, files, umask
 exit code is the command's. The server ends with the command.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import shutil

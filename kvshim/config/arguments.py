@@ -5,8 +5,6 @@ takes one only after `=`. `--` ends the flags. The last of repeated flags wins, 
 gates accumulate. Pure functions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Checks the value of `--backup-to`. Reads only the working directory."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

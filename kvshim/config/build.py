@@ -4,8 +4,6 @@ Raises ConfigError for a value that its field cannot hold. `checks` finds contra
 fields. The only other input is this machine's address.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 `--auth-token` has etcd's format: `simple`, nothing, or `jwt` with options after commas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

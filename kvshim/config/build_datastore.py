@@ -3,8 +3,6 @@
 Errors never repeat the URL, since it may hold a password.
 """
 
-from __future__ import annotations
-
 import re
 
 from kvshim.config.datastore_url import (

@@ -1,7 +1,5 @@
 """Builds a `LogConfig` from the logging flags. Pure: opens no file."""
 
-from __future__ import annotations
-
 import json
 
 from kvshim.config.errors import ConfigError

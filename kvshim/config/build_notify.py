@@ -3,8 +3,6 @@
 The files are not read here: a mistake in one must not keep a node from starting.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvshim.config.errors import ConfigError

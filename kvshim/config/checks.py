@@ -4,8 +4,6 @@ Rules and their order follow etcd's `Config.Validate`, and its checks of client 
 initial cluster. The data directory is only read to see whether it is empty.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ Pure data. Names are Go's: IANA's, with two legacy spellings that etcd accepts. 
 that etcd knows and OpenSSL's default build lacks: naming it is legal and has no effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 OPENSSL_NAMES: Mapping[str, str | None] = {

@@ -6,8 +6,6 @@ in etcd, or texts such as "10m", which etcd refuses. A value is its literal text
 is a number or a bool: those are read as etcd's YAML library reads them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """Chooses the node's data directory. Looks only at which files exist."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

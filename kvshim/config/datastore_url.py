@@ -4,8 +4,6 @@ The URL is split as libpq splits it. One that libpq would misread is refused, be
 would then show parts of the password as a host, a port or a database.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote

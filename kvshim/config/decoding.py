@@ -1,7 +1,5 @@
 """Decodes text files by their byte order mark, or as UTF-8. Pure."""
 
-from __future__ import annotations
-
 import codecs
 from typing import Final
 

@@ -4,8 +4,6 @@ Replaces retired flags by their successors, adds one notice for each flag withou
 at the first refused flag. Changes only the given `Settings`.
 """
 
-from __future__ import annotations
-
 from kvshim.config import feature_gates
 from kvshim.config.errors import ConfigError
 from kvshim.config.etcd_server_flags import NO_DISCOVERY_TUNING

@@ -4,8 +4,6 @@ The rules are etcd's: an empty variable is ignored, setting both a variable and 
 error, and an unknown `ETCD_*` variable gets a warning. Works on a mapping that the caller passes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

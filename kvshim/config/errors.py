@@ -4,8 +4,6 @@ Each error is one sentence for the operator. The CLI prints it and exits with `e
 etcd's: 2 for a command line that cannot be parsed, 1 for contradictory settings.
 """
 
-from __future__ import annotations
-
 from kvshim.base.errors import KvshimError
 
 

@@ -4,8 +4,6 @@ Pure data. Names, kinds and defaults are etcd's, help and notes are kvshim's. A 
 compares this table with the flags of the real etcd.
 """
 
-from __future__ import annotations
-
 from kvshim.config.flag import Disposition, Flag, Kind, Passing, Section
 
 _O, _A, _R = Disposition.SUPPORTED, Disposition.ACCEPTED, Disposition.REFUSED

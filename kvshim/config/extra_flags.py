@@ -3,8 +3,6 @@
 Pure data. Their variables are KVSHIM_*, and their config file keys are their names.
 """
 
-from __future__ import annotations
-
 from kvshim.config.datastore_url import SCHEMA_DEFAULT
 from kvshim.config.flag import Disposition, Flag, Kind, Passing, Section
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT

@@ -4,8 +4,6 @@ Pure data. Only `CompactHashCheck` has an effect. kvshim accepts the others, so 
 them start, and warns once if one asks for behaviour that differs from kvshim's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 COMPACT_HASH_CHECK = "CompactHashCheck"

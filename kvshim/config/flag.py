@@ -4,8 +4,6 @@ Pure data. The tables are `etcd_server_flags` and `etcd_other_flags` (the flags 
 `retired_flags` (flags that only etcd 3.5 and 3.6 have) and `extra_flags` (kvshim's own).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, StrEnum, auto
 from typing import assert_never

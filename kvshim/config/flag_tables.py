@@ -3,8 +3,6 @@
 Pure data, built at import.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from kvshim.config.etcd_other_flags import (

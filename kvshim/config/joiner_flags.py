@@ -6,8 +6,6 @@ A second control plane node of Kubernetes expects the same as the first one at i
 the same port, TLS, and certificates at the same paths.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ Flags override the environment, and a config file replaces both. Reads the confi
 whether the data directory is empty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 

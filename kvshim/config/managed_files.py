@@ -1,7 +1,5 @@
 """The files and settings that `kvshim setup` manages, and that members may fetch (ADR 0072)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

@@ -4,8 +4,6 @@ Any thread may read it. Times are seconds as floats (`_s`) or whole milliseconds
 bytes. `load` makes a configuration from flags, environment or config file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum

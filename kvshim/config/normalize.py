@@ -7,8 +7,6 @@ directory. The file system is read only to see whether the literal path is in us
 versions used it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Finds the address by which other machines reach this one."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from typing import Final

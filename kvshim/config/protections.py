@@ -3,8 +3,6 @@
 Each finding says what is wrong, and then what to do. `node.startup.unprotected` refuses them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final

@@ -4,8 +4,6 @@ Pure data. A retired flag has a new name, or was replaced by a feature gate, or 
 is accepted with a warning or refused, like any other flag.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from kvshim.config.etcd_server_flags import NO_DISCOVERY, NO_DISCOVERY_TUNING

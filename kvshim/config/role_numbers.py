@@ -1,7 +1,5 @@
 """Numbers of voters and standbys in a cluster that was formed by joining."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -3,8 +3,6 @@
 Only the lines of given settings change. New settings are appended.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping
@@ -89,7 +87,7 @@ def data_dir_of_variables() -> Path:
         return SERVICE_DATA_DIR
     try:
         return resolve_data_dir("ETCD_DATA_DIR", given, value)
-    except (ConfigError, OSError):  # the node reports that; a command may be about another node
+    except ConfigError, OSError:  # the node reports that; a command may be about another node
         return Path(value)
 
 

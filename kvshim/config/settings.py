@@ -4,8 +4,6 @@
 are checked when they are set, so reading them never fails.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum
 

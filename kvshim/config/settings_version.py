@@ -1,7 +1,5 @@
 """Orders the settings that members fetch from each other, by their changes (ADR 0072)."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable

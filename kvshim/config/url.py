@@ -5,8 +5,6 @@ Pure functions. Host names are never looked up. Rules and their order are etcd's
 must be IP addresses or `localhost`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Pure functions. Each raises ValueError with only the reason. The caller adds the
 the variable or the key.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

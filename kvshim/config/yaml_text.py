@@ -4,8 +4,6 @@ YAML 1.1 reads `0767` as 503, `no` as false and `1:30` as 90, but tokens, names 
 must be taken literally. `config_file` decides which setting accepts what. Pure.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Finds the certificate with which this machine's API server reaches the service's node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

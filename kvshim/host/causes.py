@@ -1,7 +1,5 @@
 """The problems of a node of `kvshim setup` that only a command can see, since it is sandboxed."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator
 from contextlib import suppress

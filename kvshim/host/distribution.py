@@ -1,7 +1,5 @@
 """A Kubernetes distribution on this machine: where its files are, and which store it uses."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto

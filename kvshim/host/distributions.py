@@ -1,7 +1,5 @@
 """The table of distributions, and which of them this machine has."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final

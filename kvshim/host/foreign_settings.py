@@ -3,8 +3,6 @@
 They may hold tokens and passwords, so errors name the file and quote no value.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence
@@ -33,7 +31,7 @@ def files_in(folder: Path) -> list[Path]:
     """A folder's entries, sorted; none if it is missing. `Path.glob` would hide a read error."""
     try:
         return sorted(folder.iterdir())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
     except OSError as error:
         raise DistributionError(f"cannot read {folder}: {error.strerror or error}") from None

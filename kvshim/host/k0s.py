@@ -1,7 +1,5 @@
 """k0s's settings. `spec.storage` in its one YAML file selects its store."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

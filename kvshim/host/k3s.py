@@ -1,7 +1,5 @@
 """K3s's settings. Its command line overrides its YAML files, which override its environment."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

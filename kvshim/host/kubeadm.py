@@ -1,7 +1,5 @@
 """kubeadm's settings, as it has written them into the API server's static pod."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

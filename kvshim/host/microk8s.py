@@ -1,7 +1,5 @@
 """MicroK8s's settings. Each of its services has a file of flags."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

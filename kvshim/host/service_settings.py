@@ -1,7 +1,5 @@
 """The service's settings as a node's flags, and whether its directory holds data."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path

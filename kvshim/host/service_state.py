@@ -1,7 +1,5 @@
 """What systemd knows about the service `kvshim`."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

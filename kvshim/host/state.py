@@ -1,7 +1,5 @@
 """The state of this machine, from its service, its data and its distribution (ADR 0072)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum, auto

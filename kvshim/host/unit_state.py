@@ -1,7 +1,5 @@
 """The state of a systemd service at one moment."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from typing import Final

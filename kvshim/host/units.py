@@ -3,8 +3,6 @@
 Units may hold tokens and passwords, so errors name the file and quote no value.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

@@ -1,7 +1,5 @@
 """When things changed: the number of changes in equal parts of a period."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

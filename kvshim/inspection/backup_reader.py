@@ -3,8 +3,6 @@
 Everything goes into one private temporary folder. Methods raise `KvshimError` and `OSError`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile
@@ -68,7 +66,7 @@ class BackupReader:
                     shutil.copyfileobj(source, self._indexes)
                 else:
                     cipher.decrypt_file(source, self._indexes)
-        except (DestinationError, KeyFileError):  # the replay shows whether more is wrong
+        except DestinationError, KeyFileError:  # the replay shows whether more is wrong
             return None
         finally:
             download.unlink(missing_ok=True)

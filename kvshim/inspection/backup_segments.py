@@ -3,8 +3,6 @@
 It lists no file of changes but the newest, so a missing one shows only when it is read.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
@@ -158,9 +156,7 @@ async def _changes_kept_from(destination: Destination, history: History, timelin
     """The entry up to which retention has deleted the changes. 0.2.0 left no marker of that."""
     if all(each.uptime_ms is not None for each in timeline.full_backups):
         return history.pruned_index
-    pages = cast(
-        AsyncGenerator[list[StoredFile], None], destination.pages(timeline.folder + CHANGES)
-    )
+    pages = cast(AsyncGenerator[list[StoredFile]], destination.pages(timeline.folder + CHANGES))
     async with aclosing(pages):
         oldest: list[StoredFile] = await anext(pages, [])
     names = (ChangesName.parse(file.name.removeprefix(timeline.folder)) for file in oldest)

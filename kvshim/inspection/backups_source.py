@@ -5,8 +5,6 @@ rebuilt in a temporary folder. A missing or damaged file is found when its segme
 a gap in every later `reach`, and a reader that was promised those changes gets `Outdated`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Iterable, Iterator
 from contextlib import ExitStack, contextmanager

@@ -4,8 +4,6 @@ A reference has its kind from the resource, and its name from the key, so no obj
 redirect it. One value at a time is in memory.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 Only each key's first and last change in the window are read, so no store is rebuilt for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import StrEnum, auto

@@ -4,8 +4,6 @@ A node runs this module as a child process, so that it never decodes an object i
 `CulpritQuery` from stdin, and prints a list of `KeyGroup`, each as one line of JSON.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -3,8 +3,6 @@
 It works from any machine, without a local node. Import it only when needed, since grpc is large.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What changed: the newest changes of some keys, with their times, managers and diffs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum, auto

@@ -1,7 +1,5 @@
 """What all questions share: the sources, the keys that a name stands for, and the decoder."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

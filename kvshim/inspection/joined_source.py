@@ -1,7 +1,5 @@
 """The `Source` for a store and its backups, which supply only what the store has compacted."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """One object, as it is or as it was."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from kvshim.base.errors import KvshimError

@@ -1,7 +1,5 @@
 """Tells a mistyped name or namespace from one in which nothing was found."""
 
-from __future__ import annotations
-
 import difflib
 
 from kvshim.base.text import shell

@@ -1,7 +1,5 @@
 """Makes a running node commit its store, or says why the store may lack the newest changes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress

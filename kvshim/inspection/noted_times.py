@@ -1,7 +1,5 @@
 """The `Times` of a data directory, from the notes that its node takes once a second."""
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_left
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Opens the source for a data directory, or for backups."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass

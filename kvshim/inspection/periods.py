@@ -1,7 +1,5 @@
 """Turns the times and revisions that a user gives into moments and windows of a source."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

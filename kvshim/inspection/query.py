@@ -1,7 +1,5 @@
 """SQL over the objects of one moment: the table `objects`, and the function `field`."""
 
-from __future__ import annotations
-
 import json
 from array import array
 from collections.abc import Iterator

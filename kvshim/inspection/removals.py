@@ -4,8 +4,6 @@ An object is marked first, and deleted when its finalizers have run. One command
 objects in turn, and nothing but their times connects them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple

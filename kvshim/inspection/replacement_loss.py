@@ -4,8 +4,6 @@ The node may be running, stopped or damaged. Its directory is neither locked nor
 of its log is applied to a copy. Blocks.
 """
 
-from __future__ import annotations
-
 import heapq
 import shutil
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ A command locks its folder before it writes there. So a folder with files and wi
 left by a command that was killed.
 """
 
-from __future__ import annotations
-
 import fcntl
 import glob
 import os

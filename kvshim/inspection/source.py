@@ -5,8 +5,6 @@ calls, nor while an iterator waits, so a slow reader never pins a node's WAL. Th
 compaction can remove what is being read: see `consistently`. Times are Unix times in milliseconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise

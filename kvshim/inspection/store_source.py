@@ -1,7 +1,5 @@
 """The `Source` for one store: that of a running or stopped node, a cache, or a file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The count, the size and the age of a group of keys."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -43,7 +41,7 @@ class Ages:
         text = self.decoder.field(entry.key, stored, "metadata.creationTimestamp")
         try:
             created = datetime.fromisoformat(text).timestamp()
-        except (TypeError, ValueError, OverflowError):
+        except TypeError, ValueError, OverflowError:
             if (time_ms := self.time_ms_of(entry.create_revision)) is None:
                 return None
             created = time_ms / 1000

@@ -1,7 +1,5 @@
 """Reads an incident for its plan: the selection, its dependents, and the deletions near it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from enum import Enum, auto

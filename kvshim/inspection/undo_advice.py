@@ -1,7 +1,5 @@
 """Completes the commands that a plan advises, for `kvshim undo` and the page."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

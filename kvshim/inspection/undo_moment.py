@@ -1,7 +1,5 @@
 """Finds the moment that an undo returns to, if the user gives none."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

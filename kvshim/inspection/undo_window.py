@@ -1,7 +1,5 @@
 """Plans the undo of a period: of the differences that `comparison` finds between its ends."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

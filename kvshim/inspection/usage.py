@@ -1,7 +1,5 @@
 """What is big and what is busy: sizes, counts and write rates by resource, namespace or key."""
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator

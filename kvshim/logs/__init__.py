@@ -7,8 +7,6 @@ disabled level costs one call that returns at once.
 It may import `config` and `base`.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """The layout of `--log-format=console`: time, level, message, then the fields by name. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

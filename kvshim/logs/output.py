@@ -4,8 +4,6 @@ Lines wait in a bounded queue. When it is full the oldest are dropped and counte
 explain why a node exited. Any thread may write.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -5,8 +5,6 @@ old files by count or age, and may compress them. The caller serialises calls of
 log file and its own backups are touched.
 """
 
-from __future__ import annotations
-
 import glob
 import gzip
 import threading

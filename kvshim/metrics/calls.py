@@ -4,8 +4,6 @@ Independent of any RPC library, so that both transports count alike. The label s
 resolved once, when the transport is built. Each call then costs a few increments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum
 from typing import Final

@@ -4,8 +4,6 @@ Scripts also parse these lines with grep and cut. So whole numbers have no decim
 are sorted by name, and counters keep their names, with or without `_total`. Any thread.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from functools import lru_cache

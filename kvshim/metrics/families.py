@@ -1,7 +1,5 @@
 """Prometheus' data model: families of samples, and the registry that collects them at a scrape."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple, Protocol
 

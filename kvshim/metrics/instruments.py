@@ -5,8 +5,6 @@ of metrics. Its function runs on the thread that renders the page. It must be ch
 and must be safe on any thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
 

@@ -4,8 +4,6 @@ Member ids are hexadecimal. Counters of the transport are read at each scrape. D
 connections are recorded as they occur, on the event loop.
 """
 
-from __future__ import annotations
-
 from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import DISK_SECONDS, Callbacks, exponential
 from kvshim.metrics.tally import TallyFamily, TallyHistogram, TallyHistogramFamily

@@ -4,8 +4,6 @@ The library takes 3 MiB, so the first scrape loads it. That can fail, as during 
 descriptors or an upgrade, and must leave nothing behind. Any thread but the event loop.
 """
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A node creates one `Metrics` at its start and hands it to the components that co
 `docs/metrics.md` lists every name, and a test keeps both equal.
 """
 
-from __future__ import annotations
-
 from kvshim.config import MetricsLevel
 from kvshim.metrics.calls import CallMetrics
 from kvshim.metrics.exposition import render

@@ -3,8 +3,6 @@
 A `Sampler` belongs to the event loop that it samples. Everything else is read at each scrape.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import math
@@ -110,7 +108,7 @@ def _network_bytes(name: str) -> float:
         lines = Path("/proc/self/net/netstat").read_bytes().decode().splitlines()
         names, values = (line.split() for line in lines if line.startswith("IpExt:"))
         return float(values[names.index(name)])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return math.nan
 
 

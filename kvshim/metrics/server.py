@@ -5,8 +5,6 @@ each scrape. Some gauges have names that end in `_total`, as in etcd: their valu
 the log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

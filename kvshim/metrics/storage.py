@@ -4,8 +4,6 @@ Store and event hub keep plain integers, which are read at each scrape. So the l
 nothing of Prometheus, and cost nothing between scrapes.
 """
 
-from __future__ import annotations
-
 from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import (
     DISK_SECONDS,

@@ -4,8 +4,6 @@ They take no lock: each call increments several, and locks would show on the eve
 thread may change each of these.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """The API server that a distribution runs beside kvshim's service, and its client certificate."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import astuple, dataclass
 

@@ -1,7 +1,5 @@
 """Proves a migration on one machine. Its only change is a ConfigMap that it creates and deletes."""
 
-from __future__ import annotations
-
 import secrets
 import stat
 import time

@@ -1,7 +1,5 @@
 """What a store says about the cluster in it, and whether an import missed writes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 

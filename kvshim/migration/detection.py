@@ -1,7 +1,5 @@
 """Finds the distribution that is installed on a machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What `plan` and `check` need to know about a distribution, and the commands that all share."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping, Sequence

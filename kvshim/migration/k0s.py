@@ -1,7 +1,5 @@
 """k0s on its managed etcd, or on kine with SQLite or PostgreSQL. `spec.storage` selects it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

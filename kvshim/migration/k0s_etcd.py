@@ -1,7 +1,5 @@
 """Starts k0s's etcd without k0s, which has no flag for that."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 One last drop-in switches it, once the command line has no datastore flags.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """MicroK8s on Dqlite, whether that still runs or not. Each service has a file of flags."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import replace

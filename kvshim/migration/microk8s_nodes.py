@@ -1,7 +1,5 @@
 """Finds what `microk8s join` and `microk8s leave`, which know nothing of kvshim, left half done."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
@@ -28,7 +26,7 @@ def addresses_by_node(listed: str) -> dict[str, list[str]]:
             ]
             for node in json.loads(listed)["items"]
         }
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         raise MigrationError("kubectl did not print a list of Nodes") from None
 
 

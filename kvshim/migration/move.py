@@ -3,8 +3,6 @@
 The distribution's settings are the only record: until they name kvshim, the old store counts.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import closing, suppress

@@ -4,8 +4,6 @@ Three rules give the order: nothing writes between the import and the switch, th
 place until the switch, and an API server starts only once all members run, with backups.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

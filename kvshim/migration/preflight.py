@@ -1,7 +1,5 @@
 """Finds what would make a move fail, while the cluster still runs. Changes nothing."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Runs the programs of a distribution, and the commands of a step."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The stores that a cluster can come from: how to import each, as a command and as a trial."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 That need not be the cluster's old store: a machine that was added later may have run alone first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path

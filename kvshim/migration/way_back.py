@@ -1,7 +1,5 @@
 """The commands that return to the old store as it was at the move. None deletes data."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 Event loop.
 """
 
-from __future__ import annotations
-
 from kvshim.base.errors import MemberWithdrawn, NotSupportedForLearner
 from kvshim.base.rpc import Method
 from kvshim.cluster.membership.timing import lease_ttl_min_seconds

@@ -1,7 +1,5 @@
 """Derives a node's background work, status checks and admin calls from one list of components."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Protocol, TypeAlias, runtime_checkable
 

@@ -4,8 +4,6 @@ Nothing runs when `build` returns, and no existing data has been changed. So a r
 the data as it was.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Sequence

@@ -5,8 +5,6 @@ commits alone keeps the last copy instead of exiting (ADR 0071). Event loop: as 
 `upkeep.disk_space`, the kernel answers from memory, because the files are open.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Awaitable, Callable

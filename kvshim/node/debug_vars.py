@@ -3,8 +3,6 @@
 Of Go's memory statistics it has only those with a meaning in Python.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Awaitable, Callable, Mapping

@@ -4,8 +4,6 @@ The order matters: watchers get a batch's events before its writers get their an
 go last, since they may observe all of it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

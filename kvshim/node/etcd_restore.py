@@ -3,8 +3,6 @@
 Main thread, before the event loop runs. A signal ends it as it ends a command.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 Such a standby is connected, and forwards its clients, so nothing else shows that it has no data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from kvshim.admin.status import Cause

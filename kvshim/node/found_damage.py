@@ -1,7 +1,5 @@
 """Logs the damage that reads and apply find, and passes it to its handler. Any thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

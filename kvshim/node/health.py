@@ -1,7 +1,5 @@
 """The health of a node, for the health pages."""
 
-from __future__ import annotations
-
 from kvshim.advice.detection import is_kubeadm_pod
 from kvshim.base.errors import ClusterHasNoLeader, CorruptCluster, MemberWithdrawn
 from kvshim.node.components import Components

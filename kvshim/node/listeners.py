@@ -1,7 +1,5 @@
 """The node's listeners: for clients, for monitoring and for the operator."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Sequence

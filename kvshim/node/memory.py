@@ -1,7 +1,5 @@
 """The process's memory: Python's garbage collector, caches, and the C library's free memory."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Sequence
 from itertools import count

@@ -1,7 +1,5 @@
 """Connects the metrics to the components that they measure, which do not know Prometheus."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 

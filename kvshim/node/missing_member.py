@@ -4,8 +4,6 @@ Such a node has lost its certificates, so nothing here is authenticated. The que
 client port, if that has no TLS. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ systemd units with `Type=notify`, such as Debian's for etcd, name a datagram soc
 `NOTIFY_SOCKET` and wait for `READY=1` (systemd's sd_notify protocol). Without one nothing happens.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

@@ -7,8 +7,6 @@ and then starts the node (ADR 0071). It keeps nothing open in the copy, or `umou
 Main thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -5,8 +5,6 @@ does not use `select` may take the hard one, as Go programs do. Event loop, and 
 before it runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import resource

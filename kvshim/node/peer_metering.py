@@ -1,7 +1,5 @@
 """Connects the network's metrics to the counters of the transport between members."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from kvshim.cluster.membership.members import MemberRegistry

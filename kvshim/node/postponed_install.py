@@ -3,8 +3,6 @@
 It applies nothing meanwhile. As leader it would neither renew nor expire leases, so it resigns.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

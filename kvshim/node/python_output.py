@@ -6,8 +6,6 @@ JSON, and block if nobody reads. The exceptions of threads and of the event loop
 `node.run`.
 """
 
-from __future__ import annotations
-
 import io
 import logging
 import sys

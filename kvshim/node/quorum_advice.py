@@ -4,8 +4,6 @@ It records the member's setup, and tells others where its log ends. While the cl
 it keeps a comparison ready, so that `kvshim status` never waits for a backup destination.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -146,7 +144,7 @@ class QuorumAdvice:
                 end = await asyncio.to_thread(_durable_end, path, status)
                 if 0 < request.index <= end.entry:
                     logged = await asyncio.to_thread(marks_in, path, request.index)
-            except (LogError, OSError):
+            except LogError, OSError:
                 raise CallRefused("refused", "the log cannot be read") from None
         # Only a deposed leader's uncommitted entries may differ from a committed one.
         final = status.commit_index if end.term < request.term else None
@@ -200,7 +198,7 @@ class QuorumAdvice:
                 is_pair=bool(context.log.status().membership.ballots),
             )
             compared = await compare(local, self._setup, self._peers.transport, own_name(context))
-        except (KvshimError, CallRefused, OSError, ImportError):
+        except KvshimError, CallRefused, OSError, ImportError:
             return []
         except Exception as error:  # a bug in advice must not stop a member that has no quorum
             context.logger.error(LogEvent.FAULT, where="the advice", exc_info=error)

@@ -3,8 +3,6 @@
 Each method says on which thread it runs. All are quick.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass, field

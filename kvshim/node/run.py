@@ -4,8 +4,6 @@
 with 0. After a fatal error it exits with 1 and an error message, and leaves open calls unanswered.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -5,8 +5,6 @@ peer port, so its former members ask it (`missing_member`). Anybody could, so th
 it. A node whose start has converted etcd's restore is treated alike (ADR 0062). Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress

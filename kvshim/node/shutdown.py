@@ -5,8 +5,6 @@ for signals itself, tells the event loop, and terminates the process if the loop
 time. For the data this is a crash: no acknowledged write is lost.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -3,8 +3,6 @@
 The thread that writes the log owns a `SlowDisk`.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable

@@ -5,8 +5,6 @@ is long, or if no majority is present yet. The node asks for more time as long a
 runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ Kubernetes cannot stop one pod of a StatefulSet. So the pod runs, live but not r
 data directory to commands such as `kvshim recover`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 

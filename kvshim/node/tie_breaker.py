@@ -1,7 +1,5 @@
 """Connects the tie-breaker to a node's log, its disk and its backup destination. Event loop."""
 
-from __future__ import annotations
-
 import os
 
 from kvshim.backup.layout.names import REHEARSAL

@@ -3,8 +3,6 @@
 `cluster.integrity.self_repair` decides when that begins and ends. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

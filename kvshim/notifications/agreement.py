@@ -5,8 +5,6 @@ none of them has a claim, and if the message is still due. Of two that claim tog
 sees the other's claim; the higher id gives way. Members that cannot reach each other both send.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -88,7 +86,7 @@ class Agreement:
         try:
             answer = await self._calls.ask(member, NOTIFIED, self._own(), _ASK_SECONDS)
             reply = from_json(Notified, answer)
-        except (OSError, CallRefused, LogError, ValueError):
+        except OSError, CallRefused, LogError, ValueError:
             return None
         self._learn(reply)
         if reply.is_ending_own:

@@ -4,8 +4,6 @@ A line may have several targets, such as chats, and a long message has several p
 that a target takes yields a receipt, with which a later attempt skips it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import re

@@ -4,8 +4,6 @@ Without the flags, it only warns of unclean starts and tells other members about
 loads nothing else of this package.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any

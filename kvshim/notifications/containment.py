@@ -1,7 +1,5 @@
 """Keeps an error in notifications from stopping the node. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

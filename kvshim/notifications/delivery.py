@@ -1,7 +1,5 @@
 """Sends to the URLs of a file through a child process (`worker`). Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Calls a heartbeat URL, with the standard library alone. Runs in the child process `worker`."""
 
-from __future__ import annotations
-
 import base64
 import re
 import time

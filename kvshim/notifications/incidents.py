@@ -5,8 +5,6 @@ A cause *covers* another if its message makes a second one needless. Only the pa
 one cause of each incident remains. An outage is never covered by something milder.
 """
 
-from __future__ import annotations
-
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode, Trait, has_trait, rule_of
 

@@ -4,8 +4,6 @@ Members exchange and merge their ledgers. For each key the higher version wins, 
 depends neither on their clocks nor on the order of the merges.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, TypeAlias

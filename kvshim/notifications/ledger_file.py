@@ -5,8 +5,6 @@ then kept in memory until the next boot: unlike /tmp, /dev/shm outlives a restar
 of a pod's container. An unreadable file counts as empty, which repeats a message at worst.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The text of notifications: what happened, what kvshim did, and what to do. Any thread."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 import time

@@ -1,7 +1,5 @@
 """Refuses a URL that would reach another server than its author meant. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import parse_qs, urlsplit

@@ -4,8 +4,6 @@ It has no status and no peers, so it sends for itself. Once it serves again, its
 finds the problem in the ledger, and ends it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

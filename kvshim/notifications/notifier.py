@@ -4,8 +4,6 @@ One loop takes the status. After each status, two others send messages and heart
 server that hangs delays nothing else.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import socket

@@ -4,8 +4,6 @@ A message counts as sent when one target has taken it, and waits here for the ot
 has taken stays due in the schedule instead, so that another member can send it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final

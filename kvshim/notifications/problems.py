@@ -1,7 +1,5 @@
 """Turns a status into problems with keys, which stay the same while their texts change. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final

@@ -6,8 +6,6 @@ as long, so a flapping problem soon stays open. Problems that end close together
 with the repairs that ended them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace

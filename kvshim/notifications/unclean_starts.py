@@ -4,8 +4,6 @@ The count needs no clock, which is often wrong after a power cut: a clean stop o
 clears it. A count that cannot be read or written never stops a node.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress

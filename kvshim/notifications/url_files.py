@@ -3,8 +3,6 @@
 A URL is a credential, so errors name its line, and never quote it.
 """
 
-from __future__ import annotations
-
 import re
 import stat
 from pathlib import Path

@@ -6,8 +6,6 @@ message, and then `[position, failure]`; the failure is empty after a success. T
 libraries and servers may quote a URL, so they are only classified, and never passed on.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

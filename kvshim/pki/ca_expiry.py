@@ -4,8 +4,6 @@ CA files often keep retired CAs, which must cause no warning. CAs are matched by
 checking signatures needs a child process. Of several with one name, the last to expire counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import Path

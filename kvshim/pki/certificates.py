@@ -5,8 +5,6 @@ A member's certificate names it twice: by the common name for people, and by two
 client and server. All keys are ECDSA P-256 (RFC 5280 profile; extensions as RFC 5280, 4.2).
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 from collections.abc import Iterable
@@ -165,7 +163,7 @@ def load_key(pem: bytes) -> PrivateKey:
     """Read a private key. Raises `PkiError`."""
     try:
         key = serialization.load_pem_private_key(pem, password=None)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         key = None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise PkiError("a private key file is damaged, or was not created by kvshim")
@@ -261,7 +259,7 @@ def is_self_signed(der: bytes) -> bool:
 def _load_certificate(der: bytes) -> x509.Certificate:
     try:
         return x509.load_der_x509_certificate(der)
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise PkiError("a certificate cannot be read") from None
 
 
@@ -271,7 +269,7 @@ def alternative_names(certificate: x509.Certificate) -> list[x509.GeneralName]:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:
         return []
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         raise PkiError("a certificate cannot be read") from None
     return list(found.value)
 

@@ -3,8 +3,6 @@
 Only a TLS library admits a certificate. These answers serve to refuse one, or to warn about one.
 """
 
-from __future__ import annotations
-
 import re
 import warnings
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ Arguments and results are Python literals and pass through pipes, so that keys a
 the process list nor in a file.
 """
 
-from __future__ import annotations
-
 import ast
 import subprocess
 import sys
@@ -53,7 +51,7 @@ def run_child(name: str, arguments: tuple[object, ...]) -> object:
         raise _failed(last_line or f"it exited with code {child.returncode}")
     try:  # a `sitecustomize` module may have printed before
         refusal, result = ast.literal_eval(stdout.rpartition(b"\n")[2].decode())
-    except (ValueError, SyntaxError, TypeError):
+    except ValueError, SyntaxError, TypeError:
         raise _failed("its answer cannot be read") from None
     if refusal:
         raise PkiError(refusal)

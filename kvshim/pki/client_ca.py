@@ -6,8 +6,6 @@ members. Each voter signs the CA's certificate itself. Name, key and dates are t
 so all members accept what one voter signs. Pure: bytes in, bytes out.
 """
 
-from __future__ import annotations
-
 import hashlib
 from datetime import timedelta
 from typing import Final

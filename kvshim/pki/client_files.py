@@ -1,7 +1,5 @@
 """The folder with a client's certificate, its key, and the cluster's CA."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import stat

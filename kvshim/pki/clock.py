@@ -1,7 +1,5 @@
 """What a node can tell about its wall clock without asking anybody. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _SET_FROM: Final = 1_767_225_600

@@ -1,7 +1,5 @@
 """The modules of `cryptography`, each loaded on first use: a serving node needs none."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from kvshim.base.lazy import LazyModule

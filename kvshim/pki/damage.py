@@ -3,8 +3,6 @@
 Each start looks for damage, so that needs no child process.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from contextlib import suppress
@@ -23,7 +21,7 @@ def identity_works(pki: Pki) -> bool:
     try:
         _shake_hands(PeerContexts(pki))
         return certificates_in(pki.node_file)[-1] == pki.ca_certificate()
-    except (PkiError, ssl.SSLError):
+    except PkiError, ssl.SSLError:
         return False
 
 

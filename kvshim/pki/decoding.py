@@ -5,8 +5,6 @@ The library `cryptography`, which creates certificates, would cost 11 MiB of mem
 But `ssl` decodes only through a private function, so an untested Python pays that price.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import ssl
@@ -138,7 +136,7 @@ def _decode(path: str, failure: str) -> DecodedCertificate:
         return _decode_with_ssl(path, failure)
     try:
         return _decode_with_cryptography(Path(path).read_bytes())
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise PkiError(failure) from None
 
 
@@ -168,7 +166,7 @@ def _decode_with_ssl(path: str, failure: str) -> DecodedCertificate:
     try:
         # The public way needs a handshake, which fails for an expired certificate.
         return DecodedCertificate.of(ssl._ssl._test_decode_cert(path))  # type: ignore[attr-defined]
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise PkiError(failure) from None
     finally:
         _clear_openssl_error()

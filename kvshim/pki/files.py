@@ -12,8 +12,6 @@ uses the data directory. Methods that store keys or certificates wait for a chil
 (`kvshim.pki.child`). Those that return objects of `cryptography` are for commands only.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Callable, Iterable

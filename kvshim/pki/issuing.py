@@ -1,7 +1,5 @@
 """Creates certificates: ECDSA P-256, by the profile of RFC 5280. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final

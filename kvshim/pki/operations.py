@@ -5,8 +5,6 @@ operation raises `PkiError`. After an upgrade of the package, a running node cal
 of this module: so add operations, and do not change their names or arguments.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """Which member a peer's certificate names. It is read with `ssl`, at each connection."""
 
-from __future__ import annotations
-
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import decode, is_ca
 

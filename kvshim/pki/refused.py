@@ -5,8 +5,6 @@ process checks them. Anybody can present a certificate, so all collections here 
 is the rate of those processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -3,8 +3,6 @@
 As in etcd, the lists' signatures and dates are not checked: the operator has chosen the file.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -31,7 +29,7 @@ class Revocations:
                 (each.issuer, frozenset(entry.serial_number for entry in each))
                 for each in _lists_in(data)
             ]
-        except (ValueError, x509.InvalidVersion):
+        except ValueError, x509.InvalidVersion:
             raise StartupError(f"the revocation list {path} is not a readable X.509 CRL") from None
 
     def revokes(self, chain: bytes, trusted: bytes) -> bool:
@@ -55,7 +53,7 @@ def holds_lists(path: Path) -> bool:
     """Is the file a whole list, or several? Quicker than `Revocations`, which reads each entry."""
     try:
         return bool(_lists_in(read_settings(path)))
-    except (OSError, ValueError, x509.InvalidVersion):
+    except OSError, ValueError, x509.InvalidVersion:
         return False
 
 

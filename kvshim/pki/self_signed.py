@@ -1,7 +1,5 @@
 """Creates the certificates that no CA signs. Pure; each function returns PEM key and DER."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 

@@ -6,8 +6,6 @@ compares the certificate that a peer presented. Python's TLS reports a certifica
 verified it, so the certificates in the database are the roots.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 import sys

@@ -1,7 +1,5 @@
 """The certificates that a node presents, which may be older than their files. Any thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path

@@ -6,8 +6,6 @@ copies key and certificate into each new connection. Everything runs on the even
 that safe.
 """
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 from typing import Final, cast

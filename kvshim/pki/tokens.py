@@ -6,8 +6,6 @@ sends only a signature over the whole handshake, so not even the server that che
 learns the token.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib
@@ -57,7 +55,7 @@ class JoinToken:
         encoded, _, ca_fingerprint = "".join(text.split()).partition(".")
         try:
             secret = base64.urlsafe_b64decode(encoded.encode() + b"==")
-        except (ValueError, binascii.Error):
+        except ValueError, binascii.Error:
             secret = b""
         if len(secret) != TOKEN_BYTES or not _FINGERPRINT.fullmatch(ca_fingerprint):
             raise PkiError(
@@ -109,7 +107,7 @@ def proof_holds(verifier: bytes, proof: bytes, *parts: bytes) -> bool:
     """Did the holder of the token sign exactly this?"""
     try:
         ed25519.Ed25519PublicKey.from_public_bytes(verifier).verify(proof, _transcript(parts))
-    except (exceptions.InvalidSignature, ValueError):
+    except exceptions.InvalidSignature, ValueError:
         return False
     return True
 

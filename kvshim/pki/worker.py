@@ -3,8 +3,6 @@
 It reads one operation from stdin, writes the refusal and the result to stdout, and opens no file.
 """
 
-from __future__ import annotations
-
 import ast
 import gc
 import os

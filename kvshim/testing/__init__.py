@@ -8,8 +8,6 @@
 pytest has the fixtures `etcd` and `etcd_server`. See docs/testing.md.
 """
 
-from __future__ import annotations
-
 from kvshim.testing.throwaway import Server, ServerError, cluster, server
 
 __all__ = ["Server", "ServerError", "cluster", "server"]

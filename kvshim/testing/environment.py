@@ -1,7 +1,5 @@
 """The environment of commands that use a throw-away server, and of the server itself."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

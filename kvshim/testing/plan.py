@@ -3,8 +3,6 @@
 Pure functions. The tables of all flags are loaded only if the caller gives flags.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path

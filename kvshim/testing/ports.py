@@ -1,7 +1,5 @@
 """A free loopback port, reserved while a server starts, stops and starts again."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager

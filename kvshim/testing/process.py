@@ -1,7 +1,5 @@
 """Starts, waits for and stops the process of a throw-away server. Blocks the calling thread."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import signal

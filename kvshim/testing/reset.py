@@ -1,7 +1,5 @@
 """Empties a running server through the JSON gateway, which is faster than a new server."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from http import HTTPStatus

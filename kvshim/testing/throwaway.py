@@ -3,8 +3,6 @@
 Only one thread at a time may use a `Server`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

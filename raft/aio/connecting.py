@@ -1,7 +1,5 @@
 """Gives a connected socket its protocol, after the TLS handshake if there is one. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

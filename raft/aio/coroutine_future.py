@@ -1,7 +1,5 @@
 """A future that may also be used where a coroutine is required, as by `asyncio.create_task`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import NoReturn, TypeVar
 

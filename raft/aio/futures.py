@@ -1,7 +1,5 @@
 """Futures that outlive their waiters. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from typing import TypeVar

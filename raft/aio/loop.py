@@ -1,7 +1,5 @@
 """asyncio's event loop with a compiled scheduler; tasks, signals and child processes are kept."""
 
-from __future__ import annotations
-
 import asyncio
 import select
 import selectors

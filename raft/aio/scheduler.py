@@ -5,8 +5,6 @@ timers. Unlike in asyncio, what they schedule runs without another poll, unless 
 already taken long. Only `call_soon_threadsafe` may be called by other threads.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import threading
@@ -222,7 +220,7 @@ class Scheduler:
                 callback(*handle.args)
             else:
                 callback()
-        except (SystemExit, KeyboardInterrupt):
+        except SystemExit, KeyboardInterrupt:
             raise
         except BaseException as error:
             name = getattr(callback, "__qualname__", type(callback).__name__)

@@ -4,8 +4,6 @@ Data goes from the socket to the protocol in one call, and a write goes to the s
 connection keeps no buffer while it has nothing to send.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

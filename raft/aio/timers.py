@@ -1,7 +1,5 @@
 """Scheduled callbacks, and the heap of those that wait for a time. Event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextvars import Context
 from heapq import heapify, heappop, heappush

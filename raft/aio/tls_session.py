@@ -4,8 +4,6 @@ OpenSSL's memory buffers keep the size of the most that they ever held, so data 
 in pieces.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from typing import Any, Final

@@ -6,8 +6,6 @@ the garbage collector, which a node runs rarely. Code that ends a connection or 
 therefore drops the error's traceback. `tests/system/leaks` finds the places that do not.
 """
 
-from __future__ import annotations
-
 
 def drop_tracebacks(error: BaseException) -> None:
     """Remove the traceback of `error`, and those of the errors that led to it."""

@@ -13,8 +13,6 @@ older            append, heartbeat, snapshot             answered with NewerTerm
                  any other                               ignored
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft.core import forks, rollback

@@ -11,8 +11,6 @@ The logs do not say which history is the right one. A sole voter that learns it 
 concedes, and tells the others once that is durable. They may then continue without it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -8,8 +8,6 @@ run of a member: a restarted member counts its sequence from zero again.
 No member relays a forward or appends it in another term: `raft.lost_commands` depends on that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raft.core.membership import closing_before, refuse_unsafe

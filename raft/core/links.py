@@ -3,8 +3,6 @@
 The answers only postpone elections, so safety does not depend on them.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Protocol
 

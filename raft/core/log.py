@@ -10,8 +10,6 @@ those up to `stable` are written. An entry is applied only when it is durable on
 if a quorum has it, so that a restarted state machine is never ahead of its log.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Final, Protocol

@@ -23,8 +23,6 @@ A member joins as a learner, which counts in no majority (thesis 4.2.1), and is 
 caught up. ADD_VOTER skips the learner's role, for clusters formed in etcd's way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raft.core.messages import TimeoutNow

@@ -3,8 +3,6 @@
 Values only. A message may be lost, delayed, repeated or out of order: the core tolerates all four.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

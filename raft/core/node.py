@@ -5,8 +5,6 @@ the caller must do, which `ready` returns. Every decision depends only on the in
 the answers of `links` and the seed of `random`, so that a run can be repeated exactly.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ PROBE finds the last index where the logs agree (paper 5.3). REPLICATE is the pi
 10.2.1.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field

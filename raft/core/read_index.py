@@ -25,8 +25,6 @@ reads up to its sequence, since a later index also serves an earlier read. So a 
 repeated, and a leader stores one number for each member.
 """
 
-from __future__ import annotations
-
 from raft.core.messages import (
     HeartbeatResponse,
     ReadIndexRequest,

@@ -12,8 +12,6 @@ The caller processes Readies in the order of their numbers, and each one in thes
 Several Readies may be in flight: writes may overlap with steps, but must keep their order.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raft.core.messages import Message

@@ -31,8 +31,6 @@ simulation reads this table, and checks it after each step.
 A member with lost entries does not vote. One with a fork votes only for members of its history.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from random import Random

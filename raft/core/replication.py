@@ -4,8 +4,6 @@ A leader makes its requests when it makes a Ready, so that everything proposed, 
 answered since the last Ready shares them (`flush`). Each rule names its section of the paper.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft.core import forks, rollback

@@ -4,8 +4,6 @@ It has forgotten terms and votes as well as entries. Until a majority made of ot
 it their terms, its refill term is `UNKNOWN_TERM`, and it takes part in nothing.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raft.core.messages import Message, PreVoteRequest, PreVoteResponse, term_question

@@ -6,8 +6,6 @@ package is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algo
 version); "thesis" is Ongaro, "Consensus: Bridging Theory and Practice".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Functions on an apsw connection, called by the thread that owns the connection. 
 to a file until `check_format` has found that it is a raft log or empty.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -3,8 +3,6 @@
 Tests replace it with a simulated disk (`LogOptions.open_entries`). One thread uses an object.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

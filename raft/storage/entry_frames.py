@@ -8,8 +8,6 @@ Numbers are little-endian. The tag is that of the frame's extent (`raft.storage.
 `raft.storage.entry_layout` says how frames are stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from struct import Struct
 from typing import Final

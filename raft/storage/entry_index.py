@@ -1,7 +1,5 @@
 """What a log keeps in memory of each entry: its size and term. Owned by `log_storage`."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 

@@ -9,8 +9,6 @@ A disk writes a sector whole or not at all, so only damage leaves one with a wro
 docs/adr/0028 has the reasons.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from struct import Struct
 from typing import Final

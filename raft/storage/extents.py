@@ -7,8 +7,6 @@ again, except with the same value. docs/adr/0027 and 0028 have the rules and the
 The thread that owns the connection owns the object. Errors are `LogError`, or apsw's.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import struct

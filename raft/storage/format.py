@@ -8,8 +8,6 @@ log was compacted (the column `cut_index`). `extents` says where the entries are
 `fork` exists only while one is recorded; it needs no format, and 0.4.0 ignores it (docs/adr/0056).
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from contextlib import suppress

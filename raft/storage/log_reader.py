@@ -4,8 +4,6 @@ Each call is one short read on its own connection. A long read would keep the WA
 over, and a connection left open would keep the file from being closed cleanly. Any thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ After an error the object must not be used, because a failed fsync must never be
 The parameters `cut_…` are the names of `compact_…` and `compacted_…` in 0.2.0.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 Pure functions and values. The thread that owns the log calls them; `log_storage` writes them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raft.core.ready import Ready

@@ -7,8 +7,6 @@ awaits a refill (`raft.core.replica.Replica.awaits_refill`). docs/adr/0028 has t
 The calling thread owns the connections, and no process runs the log. Errors are `LogError`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress

@@ -3,8 +3,6 @@
 The calling thread owns the connection.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path

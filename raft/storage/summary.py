@@ -4,8 +4,6 @@ Not all entries are checked and nothing is changed; `LogStorage.open` does both.
 thread owns the connection.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -115,7 +113,7 @@ def _refuse_other_wal(path: Path, state: form.StateRow, options: LogOptions) -> 
     db = connect_without_wal(path, options)
     try:
         own = form.load_state(db, path)
-    except (apsw.Error, LogError):
+    except apsw.Error, LogError:
         return  # a crash interrupted a checkpoint: the file alone need not be consistent
     finally:
         close_quietly(db)

@@ -1,7 +1,5 @@
 """Reads around the pages of a file that the disk cannot read. Raises `OSError` for other errors."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Keeps the WAL of raft.db small: copies it into the file between two appends. Raft thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raft.storage.log_storage import LogStorage

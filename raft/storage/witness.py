@@ -5,8 +5,6 @@ there on. The witness is written after a transaction is durable, so only damage 
 behind it. The thread that owns the connection owns the object. Errors are `LogError`, or apsw's.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from contextlib import suppress

@@ -4,8 +4,6 @@ Event loop. The number of connections that are not a member's is limited, and a 
 oldest: a flood of non-members cannot lock members out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import OrderedDict

@@ -4,8 +4,6 @@ One connection carries many calls at a time. A node that is not a member may mak
 that are open to non-members, and few at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import ssl

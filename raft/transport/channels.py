@@ -6,8 +6,6 @@ channel takes small messages that must not wait; the bulk channel takes proposal
 which keep their order. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ holds up no other. Both sides must be known as members by mutual TLS, since the 
 trusts the forwarding one about who the client is.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import Final, Protocol

@@ -4,8 +4,6 @@ Frames hold neither sender nor receiver, which follow from the connection. Every
 of `protos/raft/peer.proto`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from operator import attrgetter
 from typing import Any, Final

@@ -4,8 +4,6 @@ Zstandard at its lowest level is faster than TLS and the disk. The library is lo
 snapshot: most nodes never send one.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _LEVEL: Final = 1

@@ -7,8 +7,6 @@ A ping waits behind a long transfer, so the receiver reports its progress unaske
 body holds the milliseconds that the current frame has taken. Older versions ignore the body.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

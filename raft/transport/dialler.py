@@ -1,7 +1,5 @@
 """Connections to other members: addresses, dialling, and noticing that one is dead. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl
@@ -49,7 +47,7 @@ class Address:
         try:
             parts = urlsplit(url)
             tls, host, port = _TLS[parts.scheme], parts.hostname, parts.port
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             host = port = None
         if not host or not port:
             raise LogError(f"invalid peer URL {url}: expected http(s)://host:port")

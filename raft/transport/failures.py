@@ -3,8 +3,6 @@
 Hooks and `PeerStatus` give reasons as strings. Those that callers must tell apart have a subclass.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from typing import Self

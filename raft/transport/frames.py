@@ -3,8 +3,6 @@
 No I/O. The owner of a connection owns its reader.
 """
 
-from __future__ import annotations
-
 import struct
 from enum import IntEnum
 from typing import Final, TypeVar

@@ -4,8 +4,6 @@ The dialling side sends its identity and the member that it wants to reach. The 
 answers with its own identity or with a refusal, so that both sides know the reason.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 
@@ -126,7 +124,7 @@ async def accept_handshake(
     try:
         hello = pb.Hello.FromString(body)
         purpose = Purpose(hello.purpose)
-    except (DecodeError, ValueError):
+    except DecodeError, ValueError:
         raise ProtocolError("the connecting client does not speak kvshim's peer protocol") from None
     announced = hello.format_version or FIRST_FORMAT
     other = Hello(

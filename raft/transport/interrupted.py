@@ -1,7 +1,5 @@
 """The failure of a snapshot's transfer that its sender can continue."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 

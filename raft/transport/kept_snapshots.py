@@ -4,8 +4,6 @@ Such a file only saves the transfer: it is used if its sender offers the same sn
 then verified like a new one. Methods block; any thread.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from pathlib import Path

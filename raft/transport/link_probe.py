@@ -1,7 +1,5 @@
 """Finds out why entries do not reach a member that is running. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket
@@ -56,7 +54,7 @@ async def probe_name(dialler: Dialler, url: str, member: MemberId) -> LinkFault 
     if host and dialler.whereabouts.last_good(member) not in ("", *resolver.last_answer(host)):
         try:
             await dialler.verify(url, member)
-        except (OSError, LogError):
+        except OSError, LogError:
             return LinkFault.WRONG_NAME
     return None
 

@@ -5,8 +5,6 @@ it. Whoever is about to time out asks here first, so a good link costs nothing. 
 connections count. The event loop adds them, and any thread may ask. Times are seconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

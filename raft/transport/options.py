@@ -1,7 +1,5 @@
 """Options of the transport, and the protocols by which it calls its user. Values only."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

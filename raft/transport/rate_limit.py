@@ -1,7 +1,5 @@
 """Token buckets: how often something may happen. Event loop only."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ for them when it ends: a name server that does not answer occupies one for half 
 name is looked up on a daemon thread of its own, which all callers share. Any thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -8,8 +8,6 @@ it is clear whether the first one is alive: if data comes from the first, the ot
 permanently; if none comes, the other replaces it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 from typing import Final

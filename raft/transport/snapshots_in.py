@@ -7,8 +7,6 @@ When a connection breaks, the received part is kept and the sender continues fro
 one is kept across a restart too (`kept_snapshots`). Event loop and threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import hashlib

@@ -5,8 +5,6 @@ then hold more of the file, so that the size on the wire stays the same. Event l
 read on threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Sequence

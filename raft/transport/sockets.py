@@ -5,8 +5,6 @@ either family stands for every address of both, `localhost` for 127.0.0.1. The f
 are used at start, except for `accept`, which belongs to the event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import ipaddress
@@ -102,7 +100,7 @@ async def accept(listener: socket.socket, retry_seconds: float) -> tuple[socket.
     while True:
         try:
             connection, address = listener.accept()
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             await wait_readable(listener)
             continue
         except OSError as error:

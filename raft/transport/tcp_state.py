@@ -4,8 +4,6 @@ The kernel's round trips include the queues of the network, but not the pauses o
 On other systems, and for a closed socket, nothing is known.
 """
 
-from __future__ import annotations
-
 import fcntl
 import socket
 import struct

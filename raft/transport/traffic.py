@@ -3,8 +3,6 @@
 Plain numbers, written on the event loop and readable on any thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

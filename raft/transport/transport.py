@@ -1,7 +1,5 @@
 """`PeerTransport`: one member's connections to and from the others. Event loop only."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections import OrderedDict

@@ -1,7 +1,5 @@
 """Where members were last met, for when their names do not lead to them (ADR 0063). Event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from raft.transport.runs import MEMBERS_MAX

@@ -1,7 +1,5 @@
 """Tests a sample of mutants, or the named ones. Survivors are a result, not an error."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -1,7 +1,5 @@
 """The mutants of a source file, each one change inside a function, and seeded samples of them."""
 
-from __future__ import annotations
-
 import ast
 import copy
 import random

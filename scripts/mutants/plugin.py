@@ -3,8 +3,6 @@
 Without a plan, it measures each test. With one, it runs the planned tests in order, within limits.
 """
 
-from __future__ import annotations
-
 import json
 import resource
 import signal

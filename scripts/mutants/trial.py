@@ -1,7 +1,5 @@
 """Runs a folder's tests against a mutant, in a copy of the source. One thread owns each copy."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

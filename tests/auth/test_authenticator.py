@@ -1,7 +1,5 @@
 """Callers are identified on a member that lags behind the one of their login."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 

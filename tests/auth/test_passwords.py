@@ -1,7 +1,5 @@
 """Password hashes have etcd's form and cost."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.auth.passwords import hash_password, password_matches

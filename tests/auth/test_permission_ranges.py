@@ -1,7 +1,5 @@
 """Merged ranges agree with a check of every single key."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

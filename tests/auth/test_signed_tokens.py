@@ -1,7 +1,5 @@
 """Unusable keys for signed tokens stop the start with one sentence."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

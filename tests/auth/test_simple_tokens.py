@@ -1,7 +1,5 @@
 """Simple tokens: their users, their life time and their number."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.auth import simple_tokens as tokens_module

@@ -1,7 +1,5 @@
 """Permission checks agree with a model that asks each role about each key."""
 
-from __future__ import annotations
-
 import random
 from contextlib import nullcontext
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Backups without a store behind them: real names, manifests and moments, but empty databases."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """An in-memory place for tests that read or delete backups."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A small S3 server on loopback, with the peculiarities of real ones as options."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import os

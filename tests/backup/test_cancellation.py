@@ -1,7 +1,5 @@
 """A command that is cancelled by a signal cleans up and fails."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

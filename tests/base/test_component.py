@@ -1,7 +1,5 @@
 """Jobs of a room run together, and end together."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

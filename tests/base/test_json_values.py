@@ -1,7 +1,5 @@
 """Reports become JSON and back, also between versions that know different keys."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

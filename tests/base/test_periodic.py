@@ -1,7 +1,5 @@
 """Periodic work: when a step runs, and which errors it may end with."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The parser for KV's requests agrees with protobuf on all bytes."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The `kvshim` command: its output and exit codes."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -3,8 +3,6 @@
 The real command runs in its own process. Only paths, addresses and ports belong to the test.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Helpers that load settings, and return the configuration, the notices or the refusal."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import pytest

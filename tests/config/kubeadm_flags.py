@@ -1,7 +1,5 @@
 """The flags that kubeadm passes to etcd."""
 
-from __future__ import annotations
-
 # The manifest of kubeadm 1.37 for the first control plane node, with its defaults.
 V1_37 = [
     "--advertise-client-urls=https://10.0.0.1:2379",

@@ -3,8 +3,6 @@
 `python -m tests.config.reference` rewrites them. `test_docs` fails when they are out of date.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 `conformance/test_spellings.py` tries each pair on the real etcd.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The command line is parsed as by Go's `flag` package."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.config import HelpWanted, VersionWanted, load

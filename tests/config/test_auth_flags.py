@@ -1,7 +1,5 @@
 """`--auth-token`, `--auth-token-ttl` and `--bcrypt-cost` follow etcd's rules."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Contradictory settings are refused with one sentence, wherever etcd refuses them."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

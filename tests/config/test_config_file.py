@@ -1,7 +1,5 @@
 """`--config-file` replaces flags and environment, in etcd's YAML format."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The defaults: a local node with etcd's limits."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Every flag is obeyed, accepted with one warning, or refused by name."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """`ETCD_*` variables set flags that are not given."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

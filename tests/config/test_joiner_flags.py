@@ -1,7 +1,5 @@
 """The flags for a second machine keep the port, TLS and files that its clients expect."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.config import load

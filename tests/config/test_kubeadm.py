@@ -1,7 +1,5 @@
 """kubeadm's manifest works after changing only the program's name."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The logging flags follow etcd's rules."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.config import LogFormat, LogLevel, LogRotation, NoticeKind

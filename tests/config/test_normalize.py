@@ -1,7 +1,5 @@
 """Values with quotes, white space or comments around them are cleaned."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import fields
 from pathlib import Path

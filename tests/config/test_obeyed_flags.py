@@ -1,7 +1,5 @@
 """Every obeyed flag is read by the server."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A node starts with the sample config file in etcd's repository."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

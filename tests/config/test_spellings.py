@@ -1,7 +1,5 @@
 """Every spelling that etcd reads gives the same configuration as the usual one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

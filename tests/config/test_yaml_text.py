@@ -1,7 +1,5 @@
 """Values in a config file are literal text, and errors name the key."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

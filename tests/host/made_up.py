@@ -28,7 +28,7 @@ class MadeUpHost:
     saved: dict[str, str] = field(default_factory=dict)
 
     @classmethod
-    def below(cls, root: Path, patch: pytest.MonkeyPatch) -> "MadeUpHost":
+    def below(cls, root: Path, patch: pytest.MonkeyPatch) -> MadeUpHost:
         made = cls(root)
         patch.setattr(distributions, "ROOT", root)
         patch.setattr(service_state, "is_enabled", lambda: False)

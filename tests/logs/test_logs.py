@@ -1,7 +1,5 @@
 """Log lines have etcd's fields and stable texts, and disabled levels cost nothing."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -4,8 +4,6 @@
 date. A new metric needs a row that begins with its name, in the section where it belongs.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

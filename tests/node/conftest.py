@@ -1,7 +1,5 @@
 """A node that is built and does not run."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

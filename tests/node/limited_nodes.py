@@ -1,7 +1,5 @@
 """Nodes with a low limit of open files."""
 
-from __future__ import annotations
-
 import urllib.request
 from pathlib import Path
 

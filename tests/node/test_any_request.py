@@ -4,8 +4,6 @@ Random requests of every kind go through a complete node, from bytes to an answe
 applied again to the first store, in other batches, and must give the same store.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress

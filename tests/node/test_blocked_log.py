@@ -1,7 +1,5 @@
 """A node whose stderr is a pipe that nobody reads serves, counts what it drops, and can exit."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Every call that a member answers is declared in `kvshim.cluster.membership.member_calls`."""
 
-from __future__ import annotations
-
 from kvshim.cluster.membership.member_calls import Callers
 from kvshim.node.components import Components
 from tests.cluster.membership.support import TABLE

@@ -1,7 +1,5 @@
 """Calls that the client cancels before their task has taken a step leave nothing in the log."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing
 from pathlib import Path

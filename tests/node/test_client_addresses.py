@@ -1,7 +1,5 @@
 """Which addresses serve gRPC, HTTP and TLS to clients, as in etcd."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import ssl

@@ -1,7 +1,5 @@
 """The real process serves busy clients, and reports the limits that they reach."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The error of a request that timed out names a lost connection, as etcd's does."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """What outcomes cause on the event loop."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import Mock

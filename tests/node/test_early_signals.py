@@ -1,7 +1,5 @@
 """A signal during the start ends the node quietly: exit code 0, and no traceback."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

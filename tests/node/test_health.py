@@ -1,7 +1,5 @@
 """Readiness covers writes too."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

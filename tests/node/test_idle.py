@@ -1,7 +1,5 @@
 """Modules that a serving node must not load, since they would take memory as long as it runs."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """The C library keeps enough freed memory for the pieces of a list, and no more."""
 
-from __future__ import annotations
-
 import json
 import platform
 import re

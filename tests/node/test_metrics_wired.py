@@ -1,7 +1,5 @@
 """The node sets every metric that the documentation names."""
 
-from __future__ import annotations
-
 import asyncio
 
 from kvshim.logs import NodeLog

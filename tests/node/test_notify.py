@@ -1,7 +1,5 @@
 """The node notifies a service manager, as units of `Type=notify` expect it."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import sys

@@ -1,7 +1,5 @@
 """The node raises its limit of open files, and reserves some for itself."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

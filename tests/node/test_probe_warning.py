@@ -1,7 +1,5 @@
 """A member that is still behind shortly before kubeadm's probe ends it names the setting."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

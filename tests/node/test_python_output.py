@@ -1,7 +1,5 @@
 """Whatever Python or a library would print on stderr is a line of the node's log."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """An upgrade of the system replaces the Python of a node's virtual environment."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

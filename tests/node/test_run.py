@@ -1,7 +1,5 @@
 """A node from the command line: `make run`, Ctrl-C, and a restart."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

@@ -1,7 +1,5 @@
 """Who may stop a node that began a cluster, and who only makes it warn."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The node ends on a signal though its event loop is blocked, and when it or a thread fails."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

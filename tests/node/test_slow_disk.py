@@ -1,7 +1,5 @@
 """A disk that is always slow is reported; one with single slow writes is not."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from kvshim.node.slow_disk import PAUSE_SECONDS, WRITES, SlowDisk

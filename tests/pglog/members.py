@@ -1,7 +1,5 @@
 """Front ends whose state machine stores all commands; they call each other over TCP."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """A TCP relay in front of PostgreSQL that breaks connections at a chosen request."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

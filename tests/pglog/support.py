@@ -1,7 +1,5 @@
 """Sessions and databases for the tests of the log in PostgreSQL."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

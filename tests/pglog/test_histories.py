@@ -68,7 +68,7 @@ async def read(history: History, member: Member, until: float) -> None:
         asked = time.monotonic()
         try:
             seen = await member.read(GIVEN_UP_SECONDS)
-        except (WaitTimeout, TimeoutError):
+        except WaitTimeout, TimeoutError:
             continue
         history.reads.append((asked, time.monotonic(), seen))
         await asyncio.sleep(0.01)

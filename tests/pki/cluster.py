@@ -4,8 +4,6 @@ There is no log between the voters. They share one store, as members do once an 
 all of them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import time

@@ -1,7 +1,5 @@
 """Runs the commands for joining and certificates in this process."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

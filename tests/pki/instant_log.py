@@ -1,7 +1,5 @@
 """A log that commits at once."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 

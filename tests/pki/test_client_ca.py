@@ -1,7 +1,5 @@
 """The CA for clients is the same on every voter, and makes nobody a member."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A member's certificate and its CA's belong together on disk."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

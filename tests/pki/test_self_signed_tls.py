@@ -1,7 +1,5 @@
 """Self-signed TLS: peers connect only if they know each other's certificate."""
 
-from __future__ import annotations
-
 import errno
 import ssl
 import sys

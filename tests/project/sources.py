@@ -1,7 +1,5 @@
 """The repository's modules, and what they import."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from pathlib import Path

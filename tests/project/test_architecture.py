@@ -1,7 +1,5 @@
 """Packages import only lower ones, each library belongs to one package, and the map is true."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterable

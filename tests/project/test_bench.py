@@ -1,7 +1,5 @@
 """The tools of `make bench`: goals, medians, results, order of servers, the page."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import math

@@ -3,8 +3,6 @@
 The real script and Makefile run in an empty project, in which every program is a stub.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """How components are wired, and which modules may rename files or measure free space."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Callable, Iterator

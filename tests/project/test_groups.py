@@ -3,8 +3,6 @@
 A pytest version that pytest-xdist does not support may ignore groups silently.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

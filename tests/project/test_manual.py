@@ -1,7 +1,5 @@
 """The manual holds together: every link leads somewhere, and the index has every page."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The runner of `make mutants`, on a project of one function."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from pathlib import Path

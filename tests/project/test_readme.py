@@ -1,7 +1,5 @@
 """What a new user types from the manual fits together, however kvshim was installed."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`requirements/` matches pyproject.toml, is complete, and names no registry or path."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

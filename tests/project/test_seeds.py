@@ -1,7 +1,5 @@
 """All random choices of the tests follow from `--seed`."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

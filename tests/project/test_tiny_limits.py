@@ -1,7 +1,5 @@
 """The table of tiny limits has every constant that splits work, and reaches all its uses."""
 
-from __future__ import annotations
-
 import ast
 import re
 from functools import cache

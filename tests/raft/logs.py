@@ -1,7 +1,5 @@
 """Writes, reads and damages a log's files."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from pathlib import Path

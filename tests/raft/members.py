@@ -1,7 +1,5 @@
 """A state machine and a network for members in one process."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Sequence

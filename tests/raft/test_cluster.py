@@ -3,8 +3,6 @@
 Threads, logs on disk and core are the production ones; the network is a function call on the loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """Format 4 of the log: whatever a torn write can leave is dropped, and anything else is damage."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

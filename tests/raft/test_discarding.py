@@ -1,7 +1,5 @@
 """What the log discards: truncated entries, a replaced store, and leftover snapshot files."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

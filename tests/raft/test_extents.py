@@ -3,8 +3,6 @@
 test_damage.py has the rule of format 4.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sqlite3

@@ -1,7 +1,5 @@
 """The record of a fork in raft.db."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Where the system has F_FULLFSYNC, as macOS has, every sync uses it. Here it is a stand-in."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

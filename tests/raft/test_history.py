@@ -1,7 +1,5 @@
 """The one comparison of histories: it never proves what is false, and proves what it can."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

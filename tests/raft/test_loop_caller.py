@@ -1,7 +1,5 @@
 """Calls into the event loop from other threads."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,7 +1,5 @@
 """A command is reported as lost once, and only when it can no longer be committed."""
 
-from __future__ import annotations
-
 from raft.interface import Entry, Index, Term
 from raft.lost_commands import KEY_BYTES, WATCH_SECONDS, WATCHED_BYTES_MAX, LostCommands
 

@@ -1,7 +1,5 @@
 """The mailbox keeps the order of its input, and loses no wake-up."""
 
-from __future__ import annotations
-
 from raft.mailbox import Mailbox
 from raft.options import NodeOptions
 

@@ -1,7 +1,5 @@
 """A change of members is durable as committed before it takes effect."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """What the log keeps of commands that no leader has accepted, or may still refuse."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import cast
 

@@ -1,7 +1,5 @@
 """The running log of one member: order, group commit, replay, limits, cuts, failures."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import subprocess

@@ -1,7 +1,5 @@
 """Snapshots to voters do not wait for those to other members."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """How long the event loop speaks for a raft thread that waits for its disk."""
 
-from __future__ import annotations
-
 from random import Random
 
 from raft.core import CoreOptions, MemberId, Membership, Node, StartState

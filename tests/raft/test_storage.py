@@ -1,7 +1,5 @@
 """The log on disk: appended entries survive, damaged and foreign files are refused unchanged."""
 
-from __future__ import annotations
-
 import sqlite3
 import struct
 import zlib

@@ -1,7 +1,5 @@
 """The summary of a log that is not open, and the refusal of a foreign WAL."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

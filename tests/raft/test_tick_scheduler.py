@@ -1,7 +1,5 @@
 """The core is ticked only when a tick does something, and a paused member starts no election."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Waking the tasks that wait for an event or for an index."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

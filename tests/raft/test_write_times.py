@@ -1,7 +1,5 @@
 """How a leader times its followers."""
 
-from __future__ import annotations
-
 from math import inf
 
 from raft.core.messages import AppendRequest, AppendResponse

@@ -4,8 +4,6 @@ A `Life` is a member without a network: what is written to it goes through log a
 node. `killed` copies its files while it is open, as a SIGKILL leaves them.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing

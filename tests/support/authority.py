@@ -54,7 +54,7 @@ class Authority:
         name: str = "ca",
         *,
         has_key_usage: bool = True,
-        parent: "Authority | None" = None,
+        parent: Authority | None = None,
         days: int = 1,
         since: datetime | None = None,
     ) -> None:

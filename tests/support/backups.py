@@ -3,8 +3,6 @@
 Time is simulated: an entry every 100 ms, a moment a second. The keys at each entry are remembered.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections.abc import Iterable, Mapping

@@ -3,8 +3,6 @@
 `python bad_page.py FILE OFFSET ARGUMENT...` runs kvshim with it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

@@ -1,7 +1,5 @@
 """What every `BallotBox` must do, for two voters with the ids 1 and 2."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A store's history, in the form in which models keep theirs."""
 
-from __future__ import annotations
-
 from kvshim.base.types import EventKind, KeyRange, Revision
 from kvshim.store.mvcc.view import ReadView
 

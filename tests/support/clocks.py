@@ -3,8 +3,6 @@
 libfaketime 0.9.10 cannot do this: with a real monotonic clock, it makes `time.sleep` fail.
 """
 
-from __future__ import annotations
-
 import shutil
 import struct
 import subprocess

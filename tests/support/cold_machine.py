@@ -4,8 +4,6 @@ Give a node `machine.launcher` as its launcher, and a directory under `machine.p
 The host's own page cache and disks are left alone. Blocking.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ The container shares the test's network, or joins a network namespace. Its files
 `runc` stays in the foreground, forwards signals, and exits with the container's exit code.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A store with a past and a log, to be damaged, salvaged and compared with the original."""
 
-from __future__ import annotations
-
 import random
 from base64 import b64encode
 from collections import defaultdict

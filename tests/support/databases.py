@@ -1,7 +1,5 @@
 """Empty databases for tests of front ends, on one PostgreSQL for all tests of a process."""
 
-from __future__ import annotations
-
 import atexit
 import itertools
 import subprocess

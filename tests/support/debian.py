@@ -4,8 +4,6 @@ Its commands run in a user and a mount namespace of their own. For another archi
 is registered in that namespace alone, which Linux allows from 6.7 on: the host is not changed.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

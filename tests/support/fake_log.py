@@ -1,7 +1,5 @@
 """A log that can lose its leader, for tests of one member's components."""
 
-from __future__ import annotations
-
 import asyncio
 
 from kvshim.cluster.proposals.leadership import Leadership

@@ -1,7 +1,5 @@
 """Other programs' files in a data directory, many with names that resemble kvshim's."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -173,7 +173,7 @@ class EtcdClient:
     # --- Watch
 
     @contextmanager
-    def watch_stream(self, metadata: Metadata = ()) -> Iterator["WatchStream"]:
+    def watch_stream(self, metadata: Metadata = ()) -> Iterator[WatchStream]:
         stream = WatchStream(self.channel, metadata)
         try:
             yield stream

@@ -3,8 +3,6 @@
 The test's own process must not touch `path` during a hang: the same files are in `server`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

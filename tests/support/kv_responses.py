@@ -1,7 +1,5 @@
 """Decodes the responses of KV into messages. Their headers hold only the revision."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kvshim.base.rpc import EncodedResponse

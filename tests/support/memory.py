@@ -3,8 +3,6 @@
 SQLite syncs there as everywhere, but without waiting for a disk.
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

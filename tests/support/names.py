@@ -1,7 +1,5 @@
 """Host names for tests: a stand-in for this process's resolver, and a real name server."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import threading

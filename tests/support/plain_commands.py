@@ -1,7 +1,5 @@
 """Compares `kvshim.store.apply.commands` with protobuf: both read the same entries of the log."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

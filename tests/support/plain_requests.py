@@ -3,8 +3,6 @@
 The bytes are odd in every way that the encoding allows, and in some that it forbids.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any

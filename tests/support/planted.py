@@ -3,8 +3,6 @@
 `catches` patches this process. `planted_program` edits a copy of the source, for whole nodes.
 """
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

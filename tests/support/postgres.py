@@ -1,7 +1,5 @@
 """A PostgreSQL server for tests, in a temporary directory. It refuses to run as root."""
 
-from __future__ import annotations
-
 import atexit
 import functools
 import os

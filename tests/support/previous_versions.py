@@ -3,8 +3,6 @@
 Generated messages are committed, so the files of a commit and the present environment run it.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

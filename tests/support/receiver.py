@@ -1,7 +1,5 @@
 """A server on loopback that receives notifications and heartbeats."""
 
-from __future__ import annotations
-
 import base64
 import json
 import threading

@@ -3,8 +3,6 @@
 There are few values, all extreme, so that requests meet and every corner of a type is tried.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import Any

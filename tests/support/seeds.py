@@ -3,8 +3,6 @@
 `--seed` sets it. `TEST_SEED` carries it from make, and on to the programs that tests start.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import shlex

@@ -5,8 +5,6 @@ says what was left out. With `STRICT_SKIPS=1`, as in CI and at night, such a ski
 The reason of each skip is also appended to the file `$TEST_SKIPS`, for `make test-all`.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Generator

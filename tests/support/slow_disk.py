@@ -7,8 +7,6 @@ meanwhile, as during a real fsync. While the file `SLOW_DISK_FILE` exists, each 
 milliseconds that it holds instead.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sys

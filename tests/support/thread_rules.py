@@ -5,8 +5,6 @@ code for them, and must not be compiled. A violation is reported instead of rais
 product catches the exceptions of its threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os

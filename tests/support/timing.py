@@ -1,7 +1,5 @@
 """Keeps the machine's load out of the tests' results. A pytest plugin."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

@@ -7,8 +7,6 @@ only this process, which always runs the sources.
 A test that relies on a usual value names it: `tiny_limits(keep=["EVENTS_BYTES_MAX"])`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from pkgutil import resolve_name
 

@@ -1,7 +1,5 @@
 """TLS clients: many that connect at once and trust any certificate, or one with its own."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import ssl

@@ -1,7 +1,5 @@
 """Waits for what a running node's status says."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvshim.admin.status import Cause, Severity

@@ -5,8 +5,6 @@ the journal and the metadata. Otherwise the count is that of `/proc/PID/io`, whi
 also far too high where a file is cached in large folios: a write of one block counts a whole folio.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Kubernetes' envtest starts kvshim as its etcd, by `TEST_ASSET_ETCD`."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import time

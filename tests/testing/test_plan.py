@@ -1,7 +1,5 @@
 """The flags of a throw-away server, and the address for its clients."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

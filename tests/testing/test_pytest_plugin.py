@@ -1,7 +1,5 @@
 """The pytest fixtures of kvshim."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`make run-cluster`, the README's trial of three nodes."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

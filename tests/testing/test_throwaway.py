@@ -1,7 +1,5 @@
 """`kvshim.testing.server` serves inside its block, and ends with its process."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

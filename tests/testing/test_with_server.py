@@ -1,7 +1,5 @@
 """`kvshim with-server -- COMMAND` runs a command in the foreground, with an etcd of its own."""
 
-from __future__ import annotations
-
 import os
 import pty
 import re

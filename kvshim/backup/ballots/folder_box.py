@@ -5,8 +5,6 @@ folder of a path is opened in turn, and a file is overwritten in place: after a 
 machine could still read the old file. A partly overwritten ticket is not valid, which is safe.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """Does this machine serve the destination? Then both would fail together. Functions block."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

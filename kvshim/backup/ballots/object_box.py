@@ -1,7 +1,5 @@
 """Ballots in an object store. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time
@@ -73,7 +71,7 @@ class ObjectBallotBox(BallotBox):
     async def _addresses(self) -> tuple[str, ...]:
         try:
             return await self._resolver.find(self._host, TIMES.small)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             if self._resolver.is_pending(self._host):
                 raise DestinationError(f"cannot resolve {self._host} in time: check DNS") from None
             return ()  # a proxy may know the name

@@ -1,7 +1,5 @@
 """Opens a cluster's ballots at the backup destination. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from importlib import import_module
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Names the cure if a node may not use its backup folder. Runs on the folder's threads."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import re

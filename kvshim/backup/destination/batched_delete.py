@@ -1,7 +1,5 @@
 """Deletes many files from a destination that may refuse to delete some or all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from itertools import islice
 

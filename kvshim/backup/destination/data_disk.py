@@ -1,7 +1,5 @@
 """Detects backups on the data disk: they would be lost with it, and may fill it."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import suppress

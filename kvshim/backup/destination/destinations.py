@@ -3,8 +3,6 @@
 File names are relative to the URL, with `/` between folders. A file is complete or absent.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeAlias

@@ -5,8 +5,6 @@ survive a power cut. A file is written in `unfinished/` and then renamed, so rea
 partial file.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

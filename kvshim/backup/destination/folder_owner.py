@@ -4,8 +4,6 @@ Only their owner can read backups. Linux keeps a uid for file access in each thr
 threads stay root meanwhile. Any thread; these calls hang if the share does.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

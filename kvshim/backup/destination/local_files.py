@@ -1,7 +1,5 @@
 """Local files that are uploaded or downloaded. Errors about them name the local file."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable, Iterator

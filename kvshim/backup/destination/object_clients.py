@@ -1,7 +1,5 @@
 """The clients of the object store library, and their timeouts."""
 
-from __future__ import annotations
-
 import errno
 import os
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ internal state. An address may hold a signature and a response may hold a key, s
 codes are quoted.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

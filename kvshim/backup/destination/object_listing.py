@@ -7,8 +7,6 @@ page of backups need not show. So a server is trusted only if its first page is 
 an offset after all names. From any other, the whole folder is read and sorted locally.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress

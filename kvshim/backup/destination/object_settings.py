@@ -4,8 +4,6 @@ obstore reads the variables itself, and takes them literally: a key that ends in
 one of its threads, and an empty variable, as templates often produce, counts as a value.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, MutableMapping
 from dataclasses import dataclass, field

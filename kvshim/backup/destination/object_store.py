@@ -3,8 +3,6 @@
 Credentials and addresses come from the environment, under the names of each cloud's own tools.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable

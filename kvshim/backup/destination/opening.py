@@ -1,7 +1,5 @@
 """Opens the backup destination that a URL names: a folder, or an object store. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

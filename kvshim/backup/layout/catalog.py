@@ -4,8 +4,6 @@ A week has 150,000 files of changes, so a `Timeline` holds only a window of them
 or the range that `with_changes` was asked for.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Iterable, Iterator
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
@@ -277,7 +275,7 @@ async def _changes(
 
 
 async def _newest_idle(destination: Destination, timeline: Timeline) -> Mark | None:
-    pages = cast(AsyncGenerator[list[StoredFile], None], destination.pages(timeline.folder + IDLE))
+    pages = cast(AsyncGenerator[list[StoredFile]], destination.pages(timeline.folder + IDLE))
     async with aclosing(pages):
         async for page in pages:
             if mark := next(filter(None, map(Mark.parse, _names(timeline, page))), None):

@@ -1,7 +1,5 @@
 """The file format of incremental changes: log entries and their commit times. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ One key encrypts all of a cluster's backups. It comes from a key file written by
 derived from a passphrase and the cluster's id. `age -d -i KEY` decrypts the files without kvshim.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

@@ -4,8 +4,6 @@ Identical bootstrap flags give identical cluster ids, so one id may have several
 (docs/adr/0031).
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

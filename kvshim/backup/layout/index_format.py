@@ -9,8 +9,6 @@ The file is a series of Zstandard frames: for each block an `IndexBlock` and its
 an `IndexSummary`. It ends with the size of that last frame, and the CRC-32 of all bytes before.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

@@ -3,8 +3,6 @@
 Unknown fields, which a later version may add, are ignored.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 from typing import Self

@@ -3,8 +3,6 @@
 A name that cannot be parsed belongs to another program, or to a later version, and is ignored.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final, Self

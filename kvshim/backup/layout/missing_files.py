@@ -1,7 +1,5 @@
 """Which files a history lacks, for `kvshim backup list` and `verify`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 

@@ -13,8 +13,6 @@ A timeline is a gapless sequence of changes. It begins with a full backup. Index
 so a listing is sorted by entry. Times are UTC, in milliseconds.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What can be restored of one cluster, in the form of `kvshim backup list -o json`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Such a file keeps its meaning, since backups and members with older versions depend on it.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Mapping

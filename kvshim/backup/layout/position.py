@@ -1,7 +1,5 @@
 """The end of a cluster's backups, and reading the log entries that follow it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final

@@ -1,7 +1,5 @@
 """The clusters that a restored or recovered store replaced. Its backups record them. Any thread."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The newest state of a history in a destination, and the command that restores it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Self

@@ -1,7 +1,5 @@
 """The times of restore points, printed in a form that `restore --at` accepts. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

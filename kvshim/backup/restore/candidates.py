@@ -1,7 +1,5 @@
 """The backups from which a node could continue, for `cluster.operator.newest_data`. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ It reads the store's new versions after each file of changes. Events would not d
 changes very many keys has none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -5,8 +5,6 @@ download files meanwhile. A replay stops at a damaged or missing file, and its r
 says why.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import shutil
@@ -433,7 +431,7 @@ async def fetched_changes(
     timeline: Timeline,
     names: Sequence[ChangesName],
     cipher: Cipher | None,
-) -> AsyncGenerator[tuple[ChangesName, Changes | DamagedChanges], None]:
+) -> AsyncGenerator[tuple[ChangesName, Changes | DamagedChanges]]:
     """Read files ahead, in order: each file's content, or what is wrong with it.
 
     Files wait in compressed form, because a busy cluster's files have megabytes of entries each.

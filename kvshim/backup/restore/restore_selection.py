@@ -1,7 +1,5 @@
 """Selects the cluster to restore. It never guesses: docs/adr/0031."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 

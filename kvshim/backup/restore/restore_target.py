@@ -1,7 +1,5 @@
 """Finds the entry that a restore must reach: for a time, a revision, a pin or the newest state."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final

@@ -5,8 +5,6 @@ which are in a temporary directory. Files that retention removes during a run ar
 missing.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks that a member that does not send backups could take over. Event loop."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.backup.layout.names import PREDECESSOR, cluster_folder

@@ -1,7 +1,5 @@
 """Uploads the log's committed entries, and the times at which they were committed. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import replace

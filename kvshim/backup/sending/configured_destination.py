@@ -1,7 +1,5 @@
 """A member's configured backup destination, and its encryption key. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Takes full backups on schedule or on request, and starts timelines with them. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from dataclasses import dataclass, replace
@@ -209,7 +207,7 @@ class FullBackups:
         try:
             async with asyncio.timeout(LEADER_SECONDS_MAX):
                 index = await progress.host.read_index()
-        except (ProposalDropped, TimeoutError):
+        except ProposalDropped, TimeoutError:
             raise NotCaughtUp("the cluster has no leader") from None
         return await self._copier.copy(time_ms, index)
 

@@ -1,7 +1,5 @@
 """What the backup sender needs from the member that it runs in. Event loop."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs a child process that scans the destination and deletes expired backups. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ beside a cluster that kept running. No file shows which history the operator wan
 called outdated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto

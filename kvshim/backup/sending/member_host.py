@@ -1,7 +1,5 @@
 """Connects the backup sender to a running member. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection, Sequence
@@ -157,7 +155,7 @@ class MemberHost:
         try:
             async with asyncio.timeout(LEADER_SECONDS_MAX):
                 await self._context.reader.applied(await self.read_index())
-        except (ProposalDropped, RequestError, TimeoutError):
+        except ProposalDropped, RequestError, TimeoutError:
             raise NotCaughtUp(
                 "the cluster has no leader, or this member has not caught up"
             ) from None

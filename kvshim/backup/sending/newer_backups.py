@@ -3,8 +3,6 @@
 No other member can tell it that it runs on an old disk image, or on a copy. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Without its ballots a running winner continues, and a complete pair creates new 
 was mistaken for a successor stops no running cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from kvshim.backup.destination.destinations import Destination, DestinationError

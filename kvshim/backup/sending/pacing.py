@@ -3,8 +3,6 @@
 Each hour ends with one of the two. docs/adr/0067 has the reasons.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

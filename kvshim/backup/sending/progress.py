@@ -1,7 +1,5 @@
 """A member's view of its cluster's backups, shared by the parts of its sender. Event loop."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

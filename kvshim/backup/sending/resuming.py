@@ -1,7 +1,5 @@
 """Decides which history in a destination is this cluster's, and where it ends. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import zlib
@@ -161,7 +159,7 @@ async def _compare(host: BackupHost, position: Position | None) -> _Log:
             async with asyncio.timeout(LEADER_SECONDS_MAX):
                 if await host.read_index() < at.index:
                     return _Log.DIFFERS
-        except (ProposalDropped, TimeoutError):
+        except ProposalDropped, TimeoutError:
             raise NotCaughtUp("the cluster has no leader") from None
         if host.log_status().commit_index < at.index:
             raise NotCaughtUp("this member's log is behind the backups")

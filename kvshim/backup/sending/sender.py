@@ -6,8 +6,6 @@ repeats has a task of its own, so an unresponsive destination blocks only the st
 it. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import replace

@@ -8,8 +8,6 @@ Together with the send interval of 4 s, these timeouts keep the data loss below 
 fails.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import PurePath

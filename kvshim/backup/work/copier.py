@@ -1,7 +1,5 @@
 """Copies the live store for a full backup, the same way as for a Raft snapshot. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence

@@ -3,8 +3,6 @@
 Runs in `kvshim.backup.worker`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

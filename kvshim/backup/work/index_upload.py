@@ -4,8 +4,6 @@ Runs in `kvshim.backup.worker`. No failure here may fail the backup: without an 
 replay the changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What a backup job reports to its node, one line of JSON for each report. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The node writes the job, keys included, as one line of JSON to the child's stdin
 on stdout with the reports of `kvshim.backup.work.job_reports`. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

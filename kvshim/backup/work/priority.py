@@ -1,7 +1,5 @@
 """Gives up the privileges that a backup process inherits from its node. A refusal is ignored."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

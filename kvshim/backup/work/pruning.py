@@ -3,8 +3,6 @@
 Each step may be interrupted: what remains is either complete or ignored, and is deleted next time.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress

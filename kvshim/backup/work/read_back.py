@@ -3,8 +3,6 @@
 Runs in `kvshim.backup.worker`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import aclosing, suppress
 

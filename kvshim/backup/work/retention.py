@@ -3,8 +3,6 @@
 Ages are in the cluster's running time, never wall-clock time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -4,8 +4,6 @@ The backups are used up to an entry that the log holds too, and the log from the
 gives the reasons. Runs in `kvshim.backup.worker`, and changes neither the backups nor the log.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The backups as a source for a member whose store is unusable beside an intact log. Event loop."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvshim.backup.destination.destinations import DestinationError, redacted_url

@@ -1,7 +1,5 @@
 """`kvshim add-node`: gets a join token from the local node, and prints the join command."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

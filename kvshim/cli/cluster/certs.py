@@ -4,8 +4,6 @@ The command reads only files, so the node need not run. Its subcommands are in `
 `install_cert`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The command runs on a voter and reads its files, so the node need not run. A run
 addresses on which clients reach the members.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -1,7 +1,5 @@
 """`kvshim certs install`: renews the client certificate of this machine's K3s, k0s or MicroK8s."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -5,8 +5,6 @@ out: then the command asks at a prompt, or reads stdin or `--token-file`. All ot
 of the node that is started.
 """
 
-from __future__ import annotations
-
 import getpass
 import os
 import platform

@@ -1,7 +1,5 @@
 """The error of `kvshim certs` and `kvshim certs client` for a node without certificates."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raft.paths import exists

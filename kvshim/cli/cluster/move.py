@@ -1,7 +1,5 @@
 """`kvshim move --to postgresql://...`: moves the cluster's log while it serves clients."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

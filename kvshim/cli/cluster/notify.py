@@ -1,7 +1,5 @@
 """`kvshim notify test`: sends a test message, and calls the heartbeat URL."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

@@ -1,7 +1,5 @@
 """`kvshim remove-node <id|name>`: has the local node remove a member from the cluster."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

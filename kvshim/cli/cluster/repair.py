@@ -1,7 +1,5 @@
 """`kvshim repair`: replaces a member's store, and compares it with the others."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

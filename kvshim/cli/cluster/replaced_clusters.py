@@ -1,7 +1,5 @@
 """`kvshim join --replace-cluster` names the clusters that a restore has set aside (ADR 0075)."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`kvshim roles`: shows and changes how many voters and standbys the cluster should have."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """`kvshim status`: shows whether the cluster can write, what is wrong, and what to do about it."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -3,8 +3,6 @@
 It takes no lock and opens no database, since that would stop a node that is starting (ADR 0044).
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Final

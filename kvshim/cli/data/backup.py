@@ -1,7 +1,5 @@
 """`kvshim backup`: lists, verifies, makes, pins and prunes backups."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`kvshim backup list`: the periods that can be restored, and the full backups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import asdict
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """`kvshim backup prune` and `unpin`: delete backups, or let them expire."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Their names say where they end, but only a rebuild shows damage. That takes too 
 and for a start, whose advice has a dry run instead.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from kvshim.advice.node_setup import NodeSetup

@@ -1,7 +1,5 @@
 """`kvshim backup verify`: which clusters are verified, and the report."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field

@@ -3,8 +3,6 @@
 They look for damage only after they have failed, so a healthy store is not read once more.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`kvshim export`: writes the store of a stopped node as a snapshot for etcd."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`kvshim import`: makes a new data directory from the data of etcd, kine, k8s-dqlite or kvshim."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence

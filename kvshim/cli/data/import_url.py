@@ -3,8 +3,6 @@
 No error repeats a URL, since it may hold a password.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

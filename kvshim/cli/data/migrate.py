@@ -1,7 +1,5 @@
 """`kvshim migrate`: prints the steps that move K3s, k0s or MicroK8s to kvshim, and checks them."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import Counter

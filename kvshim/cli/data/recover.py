@@ -5,8 +5,6 @@ confirmation, and makes a new single-member cluster (`offline.recovery`). Withou
 compares the member with the others and with the backups (`kvshim.cluster.operator.newest_data`).
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, nullcontext

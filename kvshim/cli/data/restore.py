@@ -5,8 +5,6 @@ Backups of `--backup-to` are selected by time and restored as a whole member
 `kvshim import`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext

@@ -1,7 +1,5 @@
 """Which state `kvshim restore` takes from the backups: the options, the plan and the report."""
 
-from __future__ import annotations
-
 import functools
 import sys
 import time

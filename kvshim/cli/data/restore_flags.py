@@ -4,8 +4,6 @@ They come from the command line, the environment and the service's settings. The
 the rest: its member list has each old member's addresses and, since cluster version 9, its flags.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import socket

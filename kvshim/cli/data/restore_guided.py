@@ -1,7 +1,5 @@
 """A guided restore: the dry run, a question, the stop, `--replace` and `setup` (ADR 0075)."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

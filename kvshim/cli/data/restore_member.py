@@ -1,7 +1,5 @@
 """Makes the first member of a restored cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`kvshim restore --replace --dry-run`: shows what the node would lose, and changes nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path

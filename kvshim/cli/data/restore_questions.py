@@ -1,7 +1,5 @@
 """What a guided restore asks on a machine without settings: the source, its key, a destination."""
 
-from __future__ import annotations
-
 import getpass
 import os
 from collections.abc import Mapping

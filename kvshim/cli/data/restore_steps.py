@@ -1,7 +1,5 @@
 """The next steps that `kvshim restore` prints: start the node, add members, connect clients."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds out and prints what rebuilding a damaged store costs, for `recover` and `restore`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace

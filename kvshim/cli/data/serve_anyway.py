@@ -1,7 +1,5 @@
 """`kvshim serve-anyway`: ends the wait of a node whose data is outdated."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Final

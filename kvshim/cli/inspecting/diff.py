@@ -1,7 +1,5 @@
 """`kvshim diff`: what was created, deleted and changed between two moments."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest

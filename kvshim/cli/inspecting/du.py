@@ -1,7 +1,5 @@
 """`kvshim du`: what takes the space in a store, and what is written most."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 
@@ -96,7 +94,7 @@ def _rows(report: UsageReport, by: By) -> Iterator[list[str]]:
         rate = f"{each.writes:,}" if minutes is None else _rate(each.writes / minutes)
         numbers.append([f"{each.keys:,}", format_size(each.size), old, rate])
     widths = [max(map(len, column)) for column in zip(*numbers, strict=True)]
-    header, *cells, total = [list(map(str.rjust, row, widths)) for row in numbers]
+    header, *cells, total = [list(map(str.rjust, row, widths, strict=False)) for row in numbers]
     yield [by.upper(), *header, *last]
     for each, row in zip(report.rows, cells, strict=True):
         yield [each.name or _UNNAMED[by], *row, *(_most_written(each, by) for _ in last)]

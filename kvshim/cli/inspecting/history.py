@@ -1,7 +1,5 @@
 """`kvshim history`: the changes of an object, a resource or a namespace."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Says what an answer was read from, and how far back that source can see."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The options with which `diff` and `undo` select objects."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields

@@ -1,7 +1,5 @@
 """`kvshim select`: shows a resource's objects in groups, and lists the chosen ones for kubectl."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """`kvshim show`: one object, as it is or as it was."""
 
-from __future__ import annotations
-
 import sys
 
 import click

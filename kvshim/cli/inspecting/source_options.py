@@ -1,7 +1,5 @@
 """Options of the commands that look inside a store: what they read, as of when, and how decoded."""
 
-from __future__ import annotations
-
 import functools
 import os
 import sys

@@ -1,7 +1,5 @@
 """`kvshim sql`: a read-only query over the objects of one moment."""
 
-from __future__ import annotations
-
 import math
 import re
 import sys
@@ -116,7 +114,7 @@ def _table(answer: QueryResult) -> Iterator[str]:
             if widths[column] < length <= _PADDED_CHARACTERS_MAX:
                 widths[column] = length
     for row in rows:
-        yield "  ".join(map(str.ljust, map(_text, row), widths)).rstrip()
+        yield "  ".join(map(str.ljust, map(_text, row), widths, strict=False)).rstrip()
 
 
 def _csv(answer: QueryResult) -> Iterator[str]:

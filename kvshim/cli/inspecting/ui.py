@@ -1,7 +1,5 @@
 """`kvshim ui`: a read-only page in the browser."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import socket

@@ -1,7 +1,5 @@
 """`kvshim undo`: manifests that bring back what was deleted or changed."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes the files of `kvshim undo`, and words the commands that apply them."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ discards its cache and builds a new one (`node.front_ends.cache`). Event loop; d
 on any thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from kvshim.base.component import first_of

@@ -4,8 +4,6 @@ Computing it may take minutes, longer than a call between members may last, so t
 until the hash is ready. Each `ContentHash` computes one hash at a time. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -3,8 +3,6 @@
 Apply is paused while a copy arrives, and the log keeps running (ADR 0011). Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

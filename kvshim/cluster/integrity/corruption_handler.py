@@ -4,8 +4,6 @@ A member takes the leader's store (`cluster.integrity.replacement`), and a front
 cache (`kvshim.node.front_ends.cache`). Event loop; damage may be found on any thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 

@@ -13,8 +13,6 @@ repairs it. The others are then compared again.
 docs/adr/0011 gives the reasons. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

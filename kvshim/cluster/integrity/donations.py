@@ -4,8 +4,6 @@ One value may be larger than a call, so the versions travel as parts of one text
 nothing between the parts: it reads again, and a checksum shows that it has read the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from base64 import b64decode, b64encode

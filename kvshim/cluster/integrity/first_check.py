@@ -4,8 +4,6 @@ A read notices a changed value, but not a missing key. After a power cut an API 
 its cache from such a store, long before the first scrub.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Applies a member's log to a copy of the store that no node uses yet. Blocks; any thread."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

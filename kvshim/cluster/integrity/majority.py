@@ -1,7 +1,5 @@
 """Finds the members whose data is wrong: the data that a majority holds is right."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Hashable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Whether the cluster can do without this member's store. Event loop."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from kvshim.cluster.integrity.store_survey import StoreSurvey

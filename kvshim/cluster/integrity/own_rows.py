@@ -3,8 +3,6 @@
 For a running member (`copy_sources`) and for a start (`repairs.lone_store`). Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A long job of one member for another one, which repeats its call until it gets the result."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Generic, TypeVar

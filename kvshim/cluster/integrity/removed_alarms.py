@@ -1,7 +1,5 @@
 """The leader clears the alarms of removed members, which would block all writes. Event loop."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

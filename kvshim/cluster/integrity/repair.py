@@ -4,8 +4,6 @@ If they are equal, the leader clears the member's alarm. The comparison also fol
 resync. The operator may ask any node to repair any member. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable

@@ -13,8 +13,6 @@ compared the stores. A store that is only outvoted gets a record too, and stays 
 Any thread may find damage, and read the state; the event loop makes all other transitions.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final

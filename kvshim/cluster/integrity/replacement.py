@@ -4,8 +4,6 @@
 damage may be found on any thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from collections.abc import Set as AbstractSet

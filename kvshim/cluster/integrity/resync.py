@@ -6,8 +6,6 @@ the member's store. The member keeps its log, term and vote, and applies the ent
 store's entry. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

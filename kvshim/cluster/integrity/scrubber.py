@@ -5,8 +5,6 @@ that costs its disk the least (`mvcc.scrub`). `on_damage` handles what a pass fi
 steps run on threads.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

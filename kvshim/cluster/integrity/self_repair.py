@@ -9,8 +9,6 @@ raises CORRUPT. `repair_states` has the states, and docs/adr/0011 the reasons. E
 may be reported on any thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Set as AbstractSet
 from contextlib import suppress

@@ -4,8 +4,6 @@ These tables have no history either. So a member can hash them as of a log entry
 applies the next change of them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 
@@ -30,6 +28,6 @@ async def small_tables_at(context: MemberContext, index: int) -> int | None:
             while store.applied_index < index:  # noqa: ASYNC110 - it is rare
                 await asyncio.sleep(APPLY_POLL_SECONDS)
         hashed = await context.reader.on_thread(read)
-    except (TimeoutError, StorageError):  # the read has reported any damage
+    except TimeoutError, StorageError:  # the read has reported any damage
         return None
     return hashed if store.small_tables_index <= index else None

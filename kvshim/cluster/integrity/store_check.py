@@ -1,7 +1,5 @@
 """Checks the whole store at once, when there is a reason to doubt it. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from typing import Final, Protocol

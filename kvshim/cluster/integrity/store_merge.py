@@ -4,8 +4,6 @@ The new store is installed only if it lacks nothing, so that the others can copy
 attempt shows what no member holds, and advice gives up only that. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass

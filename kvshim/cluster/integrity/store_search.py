@@ -8,8 +8,6 @@ A start (`repairs.store_peers`) and a running member (`cluster.integrity.copy_so
 differ only in how they reach the members, and in what they do with the copy. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine

@@ -4,8 +4,6 @@ Every store holds only committed entries, so any member's will do if it is of th
 receiver checks that with `compare_logs`, and then calls `SEND_STORE` or `SHARE_STORE`. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Final

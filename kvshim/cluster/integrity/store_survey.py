@@ -4,8 +4,6 @@ Each result has only the members that gave an answer. One whose store is unfit g
 (`store_check.why_unfit`), so it has no vote under a leader of any version.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

@@ -10,8 +10,6 @@ A child process does the cryptography. Only the operator, a member, and a caller
 of a valid token can cause one, and they take turns.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac
@@ -402,7 +400,7 @@ class Admission:
         )
         try:
             await self._cluster.add(newcomer)
-        except (RequestError, KvshimError):
+        except RequestError, KvshimError:
             # A concurrent request of the same node may have added it already.
             known = self._member(member_id)
             if known is None:

@@ -1,7 +1,5 @@
 """Connects admission to the log, so that it does not depend on it. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -131,7 +129,7 @@ class LoggedCluster:
             return exists(self._pki.ca_key_file)
         try:
             answer = await self._calls.ask(member_id, CLIENT_CA, ClientCaRequest())
-        except (OSError, CallRefused, LogError):
+        except OSError, CallRefused, LogError:
             return None
         if answer.refusal:
             return False if answer.refusal == NO_CA_KEY else None

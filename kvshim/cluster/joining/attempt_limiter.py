@@ -4,8 +4,6 @@ The number of keys is bounded, and a new key replaces the oldest. An attacker wi
 addresses has as many attempts anyway, and the limit of each token still holds.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ The node calls under its new id, so the handshake has checked it as it checks an
 can be repeated under any leader, and none leaves a record outside the member list. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import zlib

@@ -1,7 +1,5 @@
 """The expiry of a node's certificates, for its operator. Any thread."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -95,7 +93,7 @@ def _earlier_ca(leaf: Expiry, served: Sequence[Served]) -> list[Expiry]:
 
         cas = (first_ca_to_expire(each) for each in served if str(each.file) == leaf.file)
         ca = min(filter(None, cas), default=None)
-    except (OSError, PkiError):  # out of file descriptors: the next call tries again
+    except OSError, PkiError:  # out of file descriptors: the next call tries again
         return []
     if ca is None or ca.not_after > leaf.not_after - _SAME_EXPIRY_SECONDS:
         return []

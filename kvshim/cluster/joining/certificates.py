@@ -7,8 +7,6 @@ clients with its certificate (`--client-tls`) also renews it when clients reach 
 that the certificate does not name, and fetches the certificate of the CA for clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -1,7 +1,5 @@
 """Runs operations on certificates for callers, in one child process at a time. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TypeVar, TypeVarTuple

@@ -4,8 +4,6 @@ A cluster that started with one node has its own CA, and admits nodes by tokens.
 formed by flags has no CA, and admits those with `--initial-cluster-state=auto`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace

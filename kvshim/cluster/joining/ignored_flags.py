@@ -4,8 +4,6 @@ A cluster of several members that was formed by flags gets none: as in etcd, its
 apply only to the first start, and usually stay in its configuration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from kvshim.base.text import shell

@@ -7,8 +7,6 @@ stores its key first and its certificate last, so a join can be repeated at any 
 joined once it has a certificate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl
@@ -371,7 +369,7 @@ async def is_running_at(pki: Pki, url: Url) -> bool:
 async def _certificate_at(url: Url, tls: ssl.SSLContext) -> bytes | None:
     try:
         writer = await _open_tls(url, tls, PROBE_TIMEOUT_SECONDS)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return None
     try:
         certificate: bytes = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)

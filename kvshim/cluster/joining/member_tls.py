@@ -4,8 +4,6 @@ Members use mutual TLS once this member has an https:// peer address. Before tha
 formed by flags, the `--peer-*` flags decide.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ TLS has verified the chain and the key, and the transport refuses removed member
 checks the names and the dates, and remembers the latest certificate of each peer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Container, Sequence

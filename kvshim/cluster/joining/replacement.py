@@ -3,8 +3,6 @@
 Event loop. Refusals are `KvshimError`s, for the operator or the joining node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -3,8 +3,6 @@
 The leader may undo the promotion, so each round looks at the members again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from collections.abc import Set as AbstractSet

@@ -3,8 +3,6 @@
 Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -1,7 +1,5 @@
 """Reads and checks what a joining node says of itself. Pure; raises `KvshimError`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.message import DecodeError

@@ -4,8 +4,6 @@
 answers from a primary lessor, and otherwise calls the leader. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
@@ -213,7 +211,7 @@ class LeaseCalls:
                         if leadership is None or leadership.leads or calls is None:
                             return await local_call()
                         return await self._until_leader_changes(leader_call(calls))
-                    except (LeaseNotFound, ServerStopped):
+                    except LeaseNotFound, ServerStopped:
                         raise
                     except Exception:
                         await asyncio.sleep(RETRY_SECONDS)
@@ -243,7 +241,7 @@ async def _renew_singly(calls: MemberCalls, leases: Sequence[LeaseID]) -> list[i
         request = rpc_pb2.LeaseKeepAliveRequest(ID=lease)
         try:
             return max(0, (await calls.ask_leader(LEASE_KEEPALIVE, request)).TTL)
-        except (OSError, CallRefused, LogError, ClusterHasNoLeader):
+        except OSError, CallRefused, LogError, ClusterHasNoLeader:
             return None
 
     ttls = []

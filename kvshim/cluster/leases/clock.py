@@ -5,8 +5,6 @@ clock is never faster than real time, so no lease ends before its promised deadl
 Event loop.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Final

@@ -3,8 +3,6 @@
 Event loop.
 """
 
-from __future__ import annotations
-
 from kvshim.cluster.leases.calls import LeaseCalls, LeasePrimacy
 from kvshim.cluster.leases.lessor import Lessor
 from kvshim.cluster.membership.context import MemberContext

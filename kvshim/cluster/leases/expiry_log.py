@@ -3,8 +3,6 @@
 Leases expire all the time in a healthy cluster: each kube-apiserver lets one expire every 10 s.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

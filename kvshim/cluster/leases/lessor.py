@@ -8,8 +8,6 @@ this member's pauses. A member that becomes primary gives every lease its full t
 remaining time of a checkpoint in the store, plus one election timeout. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import math

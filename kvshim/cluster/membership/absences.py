@@ -1,7 +1,5 @@
 """Which members are lost: down for too long, or in a crash loop (ADR 0015). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Forwards the clients of a member without data to other members: both sides. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol
@@ -109,7 +107,7 @@ class Forwarding:
             await self._calls.ask(member, CLUSTER_INFO, ClusterInfoRequest(), ALIVE_SECONDS)
         except CallRefused:
             return True  # a refusal is an answer as well
-        except (OSError, LogError):
+        except OSError, LogError:
             return False
         return True
 

@@ -3,8 +3,6 @@
 `store.apply.versions` lists what each version adds; docs/adr/0016 gives the reasons. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final

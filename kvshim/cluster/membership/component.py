@@ -4,8 +4,6 @@ The leader assigns roles and raises the cluster version; a member without data f
 its clients; each member publishes its name and addresses. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

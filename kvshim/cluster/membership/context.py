@@ -1,7 +1,5 @@
 """What a member's components share: its data, its log, and what it knows of its cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field

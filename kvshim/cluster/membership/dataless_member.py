@@ -9,8 +9,6 @@ A member that was down for a long time may have become a spare, which neither it
 can tell it. So a member that has no leader polls as well.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Callable, Sequence
@@ -187,7 +185,7 @@ class DatalessMember:
             request.attributes.CopyFrom(self._local.attributes())
         try:
             answer = await self._calls.ask(member, FOLLOW, request, ASK_SECONDS)
-        except (OSError, CallRefused, LogError):
+        except OSError, CallRefused, LogError:
             self._state = b""
             return False
         self._heard_from, self._heard_at = member, self._now()

@@ -4,8 +4,6 @@
 kept no record, and is never replaced. Only numeric addresses are used, so nothing waits for DNS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -7,8 +7,6 @@ newer data, but the accepted one may have voted, so a marked directory starts ag
 (`kvshim.recovery.comparison.refused_process`). Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress

@@ -5,8 +5,6 @@ dashboards and scripts know (etcd `server/etcdserver/api/membership`). Other clu
 a random id.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 import struct

@@ -3,8 +3,6 @@
 They travel as JSON (`kvshim.base.json_values`), and older members read and write the same keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated

@@ -1,7 +1,5 @@
 """`joined.json`: a joined node's view of its cluster until its store has one. Blocks."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a member needs from either kind of log, beyond `raft.interface.ReplicatedLog`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -6,8 +6,6 @@ another meaning gets another name. The log in PostgreSQL has calls of its own (`
 Event loop.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -512,7 +510,7 @@ def answer_caller(
     async def answer(payload: bytes, caller: CallPeer) -> bytes:
         try:
             request = call.request.decode(payload)
-        except (DecodeError, ValueError):
+        except DecodeError, ValueError:
             raise CallRefused("refused", "the request cannot be read") from None
         try:
             return call.reply.encode(await handler(request, caller))
@@ -527,5 +525,5 @@ def answer_caller(
 def _read(call: MemberCall[Any, _Reply], payload: bytes) -> _Reply:
     try:
         return call.reply.decode(payload)
-    except (DecodeError, ValueError):
+    except DecodeError, ValueError:
         raise UnreadableReply from None

@@ -4,8 +4,6 @@ The checks here are etcd's (`reconfiguration`, and server/etcdserver/api/members
 Apply checks again, and refuses a change that no longer fits when its entry is applied.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import time

@@ -5,8 +5,6 @@ list, or first vote for one. A refill needs the current voters too (ADR 0028). S
 lost asks for the list at every address that it knows. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
@@ -107,7 +105,7 @@ class NewerMembers:
         transport, request = self._peers.transport, ClusterInfoRequest()
         try:
             info = await ask_address(transport, url, CLUSTER_INFO, request, CALL_SECONDS)
-        except (OSError, CallRefused, LogError):
+        except OSError, CallRefused, LogError:
             return
         for member in info.members.members:
             if member.learner or member.id == self._registry.own_id:

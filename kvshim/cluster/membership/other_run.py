@@ -1,7 +1,5 @@
 """Tells a refused process what this member knows of the accepted one (ADR 0056). Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass

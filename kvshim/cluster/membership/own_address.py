@@ -7,8 +7,6 @@ flag has changed since the last start: systemd units keep flags from long before
 update`. A detected address that differs from the list is a move too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The addresses of the names at which this member listens (ADR 0063). Event loop."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path

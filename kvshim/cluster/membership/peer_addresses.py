@@ -11,8 +11,6 @@ moves to another's listed address is first listed with an interim spelling of it
 leading zero. Every version dials that correctly, and any later leader can complete the change.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -227,6 +225,6 @@ def _interim(url: str) -> str:
 async def _answers(verifier: PeerTransport, member: Member, url: str) -> bool:
     try:
         await verifier.verify_address(MemberId(member.id), url)
-    except (OSError, LogError):
+    except OSError, LogError:
         return False
     return True

@@ -3,8 +3,6 @@
 Event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Keeps the addresses of members with names across a restart (ADR 0063). Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

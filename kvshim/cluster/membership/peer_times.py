@@ -1,7 +1,5 @@
 """Metrics of the peer transport. Event loop."""
 
-from __future__ import annotations
-
 from kvshim.metrics.registry import Metrics
 from raft.interface import MemberId
 from raft.transport import Timed

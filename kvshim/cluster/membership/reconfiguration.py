@@ -6,8 +6,6 @@ makes by itself, and `kvshim remove-node` in a cluster with its own CA, follow o
 change a majority of the voters is connected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field

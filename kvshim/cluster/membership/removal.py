@@ -4,8 +4,6 @@ The member reads its removal in its own log. If the others disconnect before tha
 member that refuses the connection tells it (`raft.transport.handshake`). Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

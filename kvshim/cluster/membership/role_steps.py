@@ -20,8 +20,6 @@ No step leaves less than a majority of the voters connected: of those that may l
 that is not connected goes first.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from collections.abc import Set as AbstractSet

@@ -3,8 +3,6 @@
 `role_steps` decides on the next step. Clusters formed by flags keep their roles. Event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 
@@ -159,7 +157,7 @@ class Roles:
             return False
         try:
             hashes = await self._peers.calls.ask(member_id, HASHES, Empty())
-        except (OSError, CallRefused, LogError):
+        except OSError, CallRefused, LogError:
             return False
         return hashes is not None  # a damaged store gives none
 

@@ -1,7 +1,5 @@
 """The request and the reply with which a member fetches what `kvshim setup` manages (ADR 0072)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 

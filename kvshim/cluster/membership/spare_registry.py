@@ -6,8 +6,6 @@ it can give a role. The member that is asked also calls the spare: one whose pee
 could never get the data. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable

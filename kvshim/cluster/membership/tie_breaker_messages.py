@@ -1,7 +1,5 @@
 """What the voters of a pair tell each other (`cluster.tie_breaker`). Pure values."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

@@ -1,7 +1,5 @@
 """Timeouts derived from the heartbeat interval and the election timeout, as in etcd. Pure."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

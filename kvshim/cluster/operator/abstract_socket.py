@@ -8,8 +8,6 @@ first line: root in a container on the host's network has no access to the data 
 A node that cannot or must not write to the directory derives both from what it finds there.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import hmac
@@ -62,7 +60,7 @@ class AbstractSocket:
         try:
             kept = json.loads((directory / ADDRESS_NAME).read_bytes())
             found = cls(str(kept["name"]), int(kept["uid"]), str(kept["secret"]))
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise FileNotFoundError from None
         if kept.get("directory_id", here) != here:
             raise FileNotFoundError

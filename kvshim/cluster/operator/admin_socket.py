@@ -10,8 +10,6 @@ The server runs on the event loop; the client blocks, for commands that have no 
 `operator.abstract_socket` is used in kubeadm's pod, and where the directory cannot hold a socket.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json
@@ -171,7 +169,7 @@ class AdminServer:
             self._connections.add(task)
             if await self._admits(reader, writer):
                 await self._answer_requests(reader, writer)
-        except (ConnectionError, TimeoutError):
+        except ConnectionError, TimeoutError:
             pass
         except asyncio.CancelledError:
             pass  # `stop` cancels this task, and only `stop` awaits it
@@ -212,7 +210,7 @@ class AdminServer:
             request = json.loads(line)
             name, arguments = request["call"], request.get("arguments", {})
             handler = self._handlers.get(name)
-        except (KeyError, ValueError, TypeError, AttributeError, RecursionError):
+        except KeyError, ValueError, TypeError, AttributeError, RecursionError:
             return {"error": "invalid request: expected one line of JSON"}
         if not isinstance(arguments, dict):
             return {"error": "invalid request: the arguments are not a JSON object"}
@@ -292,7 +290,7 @@ class AdminClient:
         try:
             with _reachable(self._path) as address:
                 connection.connect(address)
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             directory = self._path.parent
             with suppress(OSError):
                 AbstractSocket.derive(directory, directory.stat().st_uid).connect(connection)
@@ -329,7 +327,7 @@ def _result(line: bytes) -> JsonObject:
         if "error" in answer:
             raise _error(answer)
         result: JsonObject = answer["result"]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise AdminError("the node closed the connection without responding") from None
     return result
 

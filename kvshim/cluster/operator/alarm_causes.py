@@ -1,7 +1,5 @@
 """The diagnosis of alarms. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from kvshim.admin.space import SpaceReport

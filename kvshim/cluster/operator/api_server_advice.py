@@ -1,7 +1,5 @@
 """Says which API server to stop, if its member is cut off or hangs while others serve. Pure."""
 
-from __future__ import annotations
-
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
 from kvshim.advice.api_server import stop_api_server

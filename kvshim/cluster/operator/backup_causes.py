@@ -1,7 +1,5 @@
 """The diagnosis of backups, for `kvshim status`. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final

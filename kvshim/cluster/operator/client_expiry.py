@@ -4,8 +4,6 @@ The transports report each verified certificate once per connection. Clients con
 so memory is bounded: one reference for each open connection, and `LISTED_MAX` certificates.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

@@ -1,7 +1,5 @@
 """The diagnosis of wrong clocks, and of a CA that one has spoiled. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

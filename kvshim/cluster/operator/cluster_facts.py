@@ -1,7 +1,5 @@
 """The state of a cluster at one moment, as input for `diagnosis`. Pure values."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Self

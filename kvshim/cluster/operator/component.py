@@ -1,8 +1,6 @@
 """The operator's interface to a member: `kvshim status`, the admin socket, and log events about
 leaders. Event loop."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 

@@ -3,8 +3,6 @@
 No step deletes an object, or says which to delete: the user chooses them with `kvshim select`.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """The diagnosis of the PostgreSQL datastore. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

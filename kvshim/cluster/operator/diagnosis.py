@@ -4,8 +4,6 @@
 other commands, `/readyz` and the log all take their messages from here. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final

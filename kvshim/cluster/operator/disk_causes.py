@@ -1,7 +1,5 @@
 """The diagnosis of slow and hanging disks, and of damaged Raft logs. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final

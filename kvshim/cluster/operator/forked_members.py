@@ -3,8 +3,6 @@
 Such a member may have the only copy of some writes, and must not pass for a lost one. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The diagnosis of front ends that cannot reach each other, or keep requests waiting. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ Growth is steady if that rose five times in a row, and its rate is the least of 
 import or an installation ends sooner.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from itertools import pairwise

@@ -5,8 +5,6 @@ nothing: events keep expiring for an hour after the last API server has stopped.
 the store, so a member that restarts knows that Kubernetes has used it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The diagnosis of a cluster without a leader. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """Logs changes of leader and a lost quorum, for the operator. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """The diagnosis of links that are down, slow or pass only small packets, and of DNS. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import permutations

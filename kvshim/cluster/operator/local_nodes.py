@@ -4,8 +4,6 @@ A node's open lock file names its directory, whether that came from a flag, a co
 node's name. Processes that this user may not inspect are not found.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The diagnosis of running members that cannot be relied on, and the merging of reports. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final

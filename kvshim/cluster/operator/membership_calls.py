@@ -4,8 +4,6 @@ A change that no majority can commit is refused before it is proposed, so the op
 nothing was changed. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import Final

@@ -4,8 +4,6 @@ The store of a stopped member is complete if it has applied all of its log, and 
 without that member. A commit index proves nothing: after a crash, only a leader can raise it again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass

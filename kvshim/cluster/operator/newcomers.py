@@ -1,7 +1,5 @@
 """Members that have just joined and are still starting, which needs no warning. Event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence, Set
 from typing import Final
 

@@ -4,8 +4,6 @@ Refusals at start, `status`, `recover` and `import` all take their advice from h
 `kvshim.recovery.comparison.data_survey` collects the candidates, and docs/adr/0044 has the reasons.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import IntEnum

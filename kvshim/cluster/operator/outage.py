@@ -3,8 +3,6 @@
 A Raft member has no such database, so its `Outage` never changes.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The diagnosis of two voters with a tie-breaker. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Caches the state of a pair, so that no probe or scrape uses the destination. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

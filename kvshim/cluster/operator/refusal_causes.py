@@ -1,7 +1,5 @@
 """Warnings about refused certificates that a trusted CA has signed, and how to reissue them."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import time

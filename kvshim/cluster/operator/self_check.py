@@ -4,8 +4,6 @@ Open files and connections keep working when their paths, keys or limits no long
 tries the thing itself, so its cause clears as soon as that works again. Event loop.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 import threading
@@ -276,7 +274,7 @@ def _inode(file: Path) -> tuple[int, int] | None:
     """With its device, since a copy on another new disk often gets the same number."""
     try:
         found = file.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     return found.st_dev, found.st_ino
 

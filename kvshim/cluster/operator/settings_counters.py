@@ -1,7 +1,5 @@
 """Finds the members that have not fetched the latest change of `kvshim setup` (ADR 0072)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from kvshim.admin.status import Cause

@@ -1,7 +1,5 @@
 """The diagnosis of stores and disks that are full, or filling up. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final

@@ -3,8 +3,6 @@
 A store below the warning that does not grow steadily costs one sample a minute.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math
@@ -138,7 +136,7 @@ class SpaceWatch:
             self._searched_bytes = self._store.backend.bytes_in_use
             try:
                 self._largest = await self._search()
-            except (OSError, ValueError, KvshimError):
+            except OSError, ValueError, KvshimError:
                 self._largest = []  # the advice is then `kvshim du`, which shows such an error
             self._searched_at = self._now()
             self._wanted.clear()

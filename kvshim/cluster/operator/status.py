@@ -5,8 +5,6 @@ command. It tries a read and a write to find out whether they succeed, and asks 
 problems. Only the leader knows how far the other members' logs are. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
@@ -573,7 +571,7 @@ async def _succeeds(work: Awaitable[object], seconds: float) -> bool:
     try:
         async with asyncio.timeout(seconds):
             await work
-    except (TimeoutError, RequestError):
+    except TimeoutError, RequestError:
         return False
     return True
 

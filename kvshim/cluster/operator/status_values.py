@@ -3,8 +3,6 @@
 A value that an older version does not send counts as unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import TypeVar

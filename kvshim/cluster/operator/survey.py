@@ -4,8 +4,6 @@ Disks, clocks and links have small calls of their own. A member answers those wh
 and over a link that loses large packets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The diagnosis of members that run and answer, but fail on TLS or a certificate. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final

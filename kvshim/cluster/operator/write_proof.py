@@ -5,8 +5,6 @@ from the leader proves nothing: a stuck voter of a quiet cluster is close, and a
 busy one is never level.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Set
 from contextlib import suppress

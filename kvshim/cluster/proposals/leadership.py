@@ -4,8 +4,6 @@ The log's thread posts every change to the event loop, which owns everything her
 `ReplicatedLog.status`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """The commands that a member proposes by itself, such as alarms and automatic compactions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -8,8 +8,6 @@ The log has its own queue for commands that a leader refuses later (`raft.propos
 cannot replace this one, which drops the commands of clients that have disconnected or timed out.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -217,7 +215,7 @@ class Proposer:
         """Propose a change to the log; False while no leader accepts it."""
         try:
             await self._log.propose_change(change)
-        except (raft.NoLeader, raft.NotLeader, raft.TransferInProgress):
+        except raft.NoLeader, raft.NotLeader, raft.TransferInProgress:
             if self._leadership is None:
                 raise ClusterHasNoLeader from None
             return False

@@ -4,8 +4,6 @@ The member's own commands, logins and alarms still pass, so that it can be read 
 `node.data_dir_watch` closes the gate. Event loop.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -6,8 +6,6 @@ second page. Only pages that are answered in one message are prefetched. A longe
 slices, which are read ahead already (`reads.read_ahead`). Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -5,8 +5,6 @@ a millisecond, a tenth of a list. Each piece is a separate job, so long lists an
 the threads. For a slow or disconnected client at most `PIECES_AHEAD` pieces are read.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable

@@ -7,8 +7,6 @@ The core batches reads too (`raft.core.read_index`), where members share a round
 call for all reads of this member still halves the CPU time that a busy follower spends on a read.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import Final

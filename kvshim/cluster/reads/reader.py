@@ -6,8 +6,6 @@ the request timeout. Single keys and short ranges are read on the event loop, in
 read that may be long, or a range that waits for the disk, runs on a reader thread. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Executor

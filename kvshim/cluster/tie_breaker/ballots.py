@@ -4,8 +4,6 @@ Each voter has a ticket. The file `claim` prevents ties, and covers stale reads.
 ticket covers deleted files, and stores that ignore conditions. No step depends on a clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import Final, Protocol

@@ -3,8 +3,6 @@
 The delays only decide who is likely to win. Safety does not depend on them. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A member's part in a pair with a tie-breaker: it claims, renews, and reports. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

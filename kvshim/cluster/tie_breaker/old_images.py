@@ -4,8 +4,6 @@ Opening a ballot takes both voters. So of two histories, the one whose ballots c
 a membership that the other lacks, however much either has written or compacted. Event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final

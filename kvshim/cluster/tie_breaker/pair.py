@@ -1,7 +1,5 @@
 """The pair as this member has applied it, and its ballots at the destination. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ It opens the new ballot before it closes the old one. So the old loser cannot ac
 the closing entry, and with it all that the winner wrote. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Whether a pair is ready, by its voters' reports. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

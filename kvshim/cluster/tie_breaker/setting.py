@@ -1,7 +1,5 @@
 """`kvshim roles`: turns the tie-breaker on and off, and sets the numbers of roles. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

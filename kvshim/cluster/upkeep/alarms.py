@@ -1,7 +1,5 @@
 """The active alarms, as this member has applied them. Event loop."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from kvshim.pb.etcd import rpc_pb2

@@ -5,8 +5,6 @@ ago, then repeats that every period, or every hour if the period is longer. The 
 the last `retention` revisions and compacts every five minutes. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable

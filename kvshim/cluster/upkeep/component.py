@@ -3,8 +3,6 @@
 It also notes the times of revisions. Event loop.
 """
 
-from __future__ import annotations
-
 from kvshim.base.component import Job, first_of
 from kvshim.cluster.upkeep.compactor import Compactor
 from kvshim.cluster.upkeep.disk_space import DiskSpace

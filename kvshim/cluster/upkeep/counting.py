@@ -3,8 +3,6 @@
 The count also shows whether Kubernetes uses the store. `reserve` admits writes by it. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

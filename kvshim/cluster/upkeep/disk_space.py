@@ -5,8 +5,6 @@ sole voter or a tie-breaker's winner, so that refuses writes while there is stil
 and compact. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

@@ -4,8 +4,6 @@ Returning a page to the disk moves another one, and the next writes need most of
 has freed. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

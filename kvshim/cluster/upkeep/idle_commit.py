@@ -4,8 +4,6 @@ The node's clients do not need this, because their reads see the open transactio
 that open kv.db see only committed data.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ It works in slices, each on a new snapshot: it finds the API servers' prefixes, 
 were alive at one revision, and then reads along the history. One reader thread at a time.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from dataclasses import dataclass, field
 from functools import partial

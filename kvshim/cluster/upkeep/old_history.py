@@ -1,7 +1,5 @@
 """Decides how far a store at its quota compacts by itself (docs/adr/0058). Pure."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Lets compaction requests with `physical` set wait until the compacted rows are removed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

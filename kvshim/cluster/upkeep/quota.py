@@ -5,8 +5,6 @@ apply refuses depends on the replicated alarm alone. A store with a reserve (`up
 its alarm at the end of that, and any other at the quota, as in etcd. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -4,8 +4,6 @@ Each member decides by its own store before it proposes, and keeps nothing on di
 a new leader changes nothing (docs/adr/0058). Below 80 % of the quota it reads nothing. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

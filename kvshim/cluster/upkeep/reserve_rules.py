@@ -3,8 +3,6 @@
 The rules see keys and lengths, never an object. Pure.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

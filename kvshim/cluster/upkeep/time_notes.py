@@ -4,8 +4,6 @@ Only `kvshim history` and its like read the notes, so a note that cannot be writ
 member that catches up notes nothing: old revisions would get the present time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

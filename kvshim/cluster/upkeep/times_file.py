@@ -7,8 +7,6 @@ The node never needs the notes, so they are not synced. Each stands alone, and h
 includes the cluster's id: what a power cut has torn, or another cluster has left, is skipped.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import zlib

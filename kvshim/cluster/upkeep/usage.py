@@ -4,8 +4,6 @@ Keys that are not Kubernetes' form one resource for each first folder. Sizes are
 so their sum is less than the pages in use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Custom resources as the API server stores them with the feature gate CBORServingAndStorage."""
 
-from __future__ import annotations
-
 import io
 import json
 from typing import Final

@@ -7,8 +7,6 @@ all other bytes in little-endian order, and then, by algorithm:
     1   its length as a varint, and a raw DEFLATE stream
 """
 
-from __future__ import annotations
-
 import zlib
 from typing import Final
 
@@ -51,7 +49,7 @@ def _inflate(body: bytes) -> bytes:
     try:
         length, start = varint_at(body, 0, len(body))
         plain = stream.decompress(body[start:], PLAIN_BYTES_MAX + 1)
-    except (NotPlain, zlib.error):
+    except NotPlain, zlib.error:
         raise CannotDecompress(_DAMAGED) from None
     if len(plain) != length or length > PLAIN_BYTES_MAX or not stream.eof or stream.unused_data:
         raise CannotDecompress(_DAMAGED)

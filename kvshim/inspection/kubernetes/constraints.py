@@ -1,7 +1,5 @@
 """What an API server refuses: a change to an immutable field, and an address that is taken."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """CustomResourceDefinitions, and the version in which an API server accepts an object."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.text import shell

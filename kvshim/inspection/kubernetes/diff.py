@@ -1,7 +1,5 @@
 """How two versions of a value differ, and which program made the change. None means absent."""
 
-from __future__ import annotations
-
 import difflib
 import json
 from collections.abc import Iterator
@@ -272,7 +270,7 @@ def _selects(key: str, item: object) -> bool:
     """Whether `k:{"name":"web"}` or `v:"value"` in a set of fields means this item of a list."""
     try:
         wanted = json.loads(key[2:])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     if key.startswith("k:") and isinstance(wanted, dict) and isinstance(item, dict):
         return all(item.get(name) == each for name, each in wanted.items())

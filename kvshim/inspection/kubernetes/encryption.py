@@ -9,8 +9,6 @@ A value is `k8s:enc:<provider>:v1:<key name>:` and then, by provider:
 The keys of the provider `kms` stay in the key service, so its values can only be named.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -81,7 +79,7 @@ class EncryptionConfig:
         for each in candidates:
             try:
                 return _PROVIDERS[each.provider](each.secret, value[len(each.prefix) :], key)
-            except (InvalidTag, ValueError):
+            except InvalidTag, ValueError:
                 continue
         if candidates:
             raise CannotDecrypt("the key of that name in --encryption-config does not decrypt it")

@@ -1,7 +1,5 @@
 """Helm's releases: the records that Helm keeps of one, and the objects that belong to it."""
 
-from __future__ import annotations
-
 import copy
 import gzip
 import json
@@ -59,7 +57,7 @@ def as_failed(record: Manifest) -> Manifest | None:
         packed = b64decode(record["data"]["release"])
         release = json.loads(gzip.decompress(b64decode(packed) if is_secret else packed))
         release["info"] |= {"status": "failed", "description": "Reverted by kvshim undo"}
-    except (KeyError, TypeError, ValueError, OSError, EOFError, zlib.error):
+    except KeyError, TypeError, ValueError, OSError, EOFError, zlib.error:
         return None
     packed = b64encode(gzip.compress(json.dumps(release).encode(), mtime=0))
     record["data"]["release"] = (b64encode(packed) if is_secret else packed).decode()

@@ -1,7 +1,5 @@
 """The API server's keys as resource, namespace and name, and back."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Command lines for kubectl, as words."""
 
-from __future__ import annotations
-
 import json
 from enum import StrEnum
 

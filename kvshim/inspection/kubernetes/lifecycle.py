@@ -1,7 +1,5 @@
 """What an object says of its life: who makes it, what it depends on, and whether it has ended."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final

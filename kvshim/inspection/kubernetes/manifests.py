@@ -1,7 +1,5 @@
 """A stored object as a manifest that `kubectl create` or `kubectl replace` accepts."""
 
-from __future__ import annotations
-
 import copy
 import re
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Hides the values of Secrets, so that no output can forget to."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Names as people type them: `deploy/web`, `Deployment.apps/web`, `deployments/shop/web`."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -3,8 +3,6 @@
 `diff`, the page and `history` share this definition.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

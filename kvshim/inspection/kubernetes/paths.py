@@ -1,7 +1,5 @@
 """Paths into an object: `spec.containers[0].image`, `metadata.labels["app.kubernetes.io/name"]`."""
 
-from __future__ import annotations
-
 import json
 import re
 from functools import lru_cache

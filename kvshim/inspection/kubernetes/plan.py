@@ -1,7 +1,5 @@
 """What an undo would do: manifests, the commands that apply them, and what does not come back."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ only the types in use are ever built, and reading one path parses only the messa
 All functions raise one of `DAMAGE` for damaged input.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Values as text. No result holds a character that acts on a terminal, except newlines."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -3,8 +3,6 @@
 Call `create` or `revert` for each object in `steps.order`, and then `finish`.
 """
 
-from __future__ import annotations
-
 import copy
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The commands of a plan as one script. It keeps no state: it asks the cluster what is done."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

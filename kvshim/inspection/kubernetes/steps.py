@@ -1,7 +1,5 @@
 """The commands that carry out a plan, and the files that they read. ADR 0046 has the reasons."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Parses stored JSON, and refuses what later steps could not write as JSON, YAML or UTF-8."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -11,8 +11,6 @@ A type is a scalar, a message, or one of `protobuf`'s special forms, after an op
 `map:`. A field without a name is inlined. A fourth element marks a scalar whose zero JSON omits.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from functools import cache

@@ -3,8 +3,6 @@
 docs/adr/0046-undo-an-incident.md has the rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final

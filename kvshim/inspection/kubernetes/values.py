@@ -1,7 +1,5 @@
 """Any stored value as something that can be shown. No value raises an exception."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A released volume remembers the UID of its claim, and binds to no other. Without
 reserved for the next claim of that name.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.text import shell

@@ -5,8 +5,6 @@ host. So there are no cookies. The link has its token after `#`, which is never 
 page exchanges it for a session token, keeps that in its origin's storage, and sends it in a header.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 import secrets

@@ -1,7 +1,5 @@
 """The page's list of changes, in which the removal of a namespace is one row. Worker's thread."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import Final

@@ -4,8 +4,6 @@ A shop runs on three nodes. A release of `web` fails after a setting was changed
 someone deletes the namespace `staging`. Only the times differ from one run to the next.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import random

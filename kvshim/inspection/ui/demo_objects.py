@@ -1,7 +1,5 @@
 """The Kubernetes objects of the demo: plausible, and no more complete than the page needs. Pure."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Mapping

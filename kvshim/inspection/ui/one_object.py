@@ -1,7 +1,5 @@
 """Answers the page's question about one object: its text, a change, and how to undo that."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The parameters of a question, as the page sends them. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

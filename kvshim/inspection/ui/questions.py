@@ -1,7 +1,5 @@
 """Answers the page's questions about many keys: sizes, activity and changes. Worker's thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """HTTP on a loopback port: the page's files for anyone, and its data for a session."""
 
-from __future__ import annotations
-
 import io
 import json
 import socket

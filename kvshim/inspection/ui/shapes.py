@@ -1,7 +1,5 @@
 """The JSON that several answers share. Stored text is escaped as on a terminal, and bounded."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.json_values import JsonObject

@@ -1,7 +1,5 @@
 """Chooses the undo command for a change, and offers it only if the planner can carry it out."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from kvshim.base.errors import KvshimError

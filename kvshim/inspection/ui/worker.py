@@ -3,8 +3,6 @@
 That is the main thread, so a signal interrupts a long question and removes its temporary files.
 """
 
-from __future__ import annotations
-
 import queue
 import time
 from collections.abc import Callable, Iterator

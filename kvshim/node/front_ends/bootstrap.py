@@ -3,8 +3,6 @@
 Everything that can refuse the start comes before the first write to the database.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Final

@@ -4,8 +4,6 @@ No alarm is raised, since nothing is lost: the log in PostgreSQL holds all data.
 may be found on any thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress

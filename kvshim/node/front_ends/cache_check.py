@@ -4,8 +4,6 @@ A cache of another log may be the last copy of its data, so it is never replaced
 that starts the node.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ In this order: a snapshot that passes its check; the cache itself, or else the n
 only values are damaged in it. Otherwise the start is refused. Event loop, while the node starts.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from functools import partial

@@ -6,8 +6,6 @@ and `cache_rebuild` must have checked the replacement.
 Used by the thread that starts the node, and then by the same threads as `Storage`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ Like a member without a source, it fails only the requests that need a damaged v
 snapshot, and no part in comparisons. Event loop; damage may be found on any thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ The numbers are those of a Raft leader (`raft.stalls`); ADR 0064 has the reasons
 I/O. One thread writes, and any may read the attributes.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

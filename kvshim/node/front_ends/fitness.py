@@ -4,8 +4,6 @@ Each heartbeat probes the event loop and apply, either of which may wait for the
 puts the result into this front end's row. The thread "pglog-monitor".
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Sequence

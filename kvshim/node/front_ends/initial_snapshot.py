@@ -3,8 +3,6 @@
 It is a copy of the store, without the parts about the members and their log.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvshim.node.front_ends.moved_log import COPY_NAME

@@ -6,8 +6,6 @@ aborts the move, and `kvshim.node.front_ends.move_command` may begin another. Af
 finishes the move, even if it is a new leader. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -262,7 +260,7 @@ class LogMove(Mover):
                 old = refusal.code == "unknown-method"
                 reason = "its version of kvshim is too old: upgrade it" if old else str(refusal)
                 raise KvshimError(f"member {name}: {reason}") from None
-            except (OSError, LogError):
+            except OSError, LogError:
                 reason = "unreachable; start it, or remove it from the cluster"
                 raise KvshimError(f"member {name}: {reason}") from None
             except RequestError as refusal:

@@ -5,8 +5,6 @@ A front end writes a row when it starts, under a new id, and deletes it when it 
 Event loop.
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ accepts writes again. This member then asks the new leader for another attempt, 
 and its own copy of the store. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final, Protocol
 
@@ -87,7 +85,7 @@ async def _attempt_until_moved(mover: Mover, address: str) -> None:
             return
         except (CallRefused, RequestError) as error:
             refusal = error
-        except (OSError, LogError):
+        except OSError, LogError:
             pass
         asked_in, term = term, await mover.confirmed_term()
         if refusal is not None and term == asked_in:

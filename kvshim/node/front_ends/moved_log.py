@@ -4,8 +4,6 @@
 Used while the directory is locked.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import replace

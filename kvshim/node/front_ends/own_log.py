@@ -1,7 +1,5 @@
 """A front end's implementation of `kvshim.node.startup.own_log.OwnLog`. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Calls between the front ends that the database lists. They send no Raft messages. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ Each start generates a new id, and a new key for calls between front ends. Both 
 end's row in the database, where the others read them (`kvshim.node.front_ends.members`).
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress

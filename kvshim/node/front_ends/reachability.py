@@ -6,8 +6,6 @@ writer calls each follower. A front end lists the ones that it cannot reach in i
 that they can report it too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

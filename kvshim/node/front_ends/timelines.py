@@ -1,7 +1,5 @@
 """Stores the PostgreSQL timelines that a front end has seen in `member.json`. Any thread."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """kvshim's own files beside etcd's folder, however damaged. The caller has the directory locked."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Import from a running server. Load this module only when it is needed, since grpc is large."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Import from files and directories, whose kind is detected."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 Blocking; the calling thread is the store's only user.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path

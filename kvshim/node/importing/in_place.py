@@ -4,8 +4,6 @@ The folder is renamed last. Until then no version of kvshim serves, and etcd sti
 an interrupted conversion is simply repeated. Blocks.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable, Iterator, Sequence

@@ -5,8 +5,6 @@
 3. Of several members, a command converts only the one that it names. All print the same name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final

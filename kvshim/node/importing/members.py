@@ -1,7 +1,5 @@
 """Import from the directories of stopped etcd or Dqlite members."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path

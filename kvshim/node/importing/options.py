@@ -1,7 +1,5 @@
 """What a caller asks of an import, and what it learns."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 from dataclasses import dataclass

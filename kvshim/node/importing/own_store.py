@@ -1,7 +1,5 @@
 """Import from a kv-N.db. It is copied page by page, so its checksums replace the second read."""
 
-from __future__ import annotations
-
 import re
 import time
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """Import from kine's table in PostgreSQL."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvshim.base.errors import KvshimError

@@ -1,7 +1,5 @@
 """Keeps a node without data from beginning a new cluster beside the backups of an earlier one."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import aclosing, suppress

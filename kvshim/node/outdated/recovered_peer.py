@@ -4,8 +4,6 @@ The old members that return would elect a leader, and serve beside that cluster.
 was serving when one of its members was recovered by mistake must continue, also after restarts.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final
@@ -62,7 +60,7 @@ class RecoveredPeers:
             return bool(await self._peers.calls.ask(member, ACCEPTS_NEWER, cluster))
         except CallRefused as refusal:
             return refusal.code == "unknown-method"  # 0.8.0 serves anyway, with this member's vote
-        except (OSError, LogError):
+        except OSError, LogError:
             return False
 
     async def _accepts(self, cluster: str) -> int:

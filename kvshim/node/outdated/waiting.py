@@ -1,7 +1,5 @@
 """The wait of a node whose data is outdated. It is recorded, so a restart does not end it."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

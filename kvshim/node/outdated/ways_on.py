@@ -1,7 +1,5 @@
 """What the operator can do about a node that waits because its data is outdated."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

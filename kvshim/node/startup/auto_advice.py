@@ -1,7 +1,5 @@
 """Why a node with `--initial-cluster-state=auto` waits, and what to do about it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from kvshim.advice.damage_steps import MOUNT_DISK

@@ -1,7 +1,5 @@
 """What a node with `--initial-cluster-state=auto` makes of its peers' answers (ADR 0068). Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

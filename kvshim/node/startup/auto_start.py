@@ -3,8 +3,6 @@
 It asks all listed peers in rounds, and acts only on the answers of one round. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -4,8 +4,6 @@ Called once, before anything runs. Data on disk takes precedence: bootstrap flag
 only at the first start, as in etcd.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -6,8 +6,6 @@ has recently answered that it is new as well, or once one has bootstrapped with 
 the member. `kvshim.node.startup.initial_members` evaluates the answers. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

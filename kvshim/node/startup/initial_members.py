@@ -6,8 +6,6 @@ records the incarnations of all. A member that the others know by another incarn
 has run before, on another disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -5,8 +5,6 @@ connections, is in an `OwnLog`. `kvshim.node.startup.raft_log` implements it for
 `kvshim.node.front_ends.own_log` for a front end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol

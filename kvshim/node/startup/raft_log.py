@@ -1,7 +1,5 @@
 """Opens a Raft member's data and log, and connects the log to the transport. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from enum import Enum

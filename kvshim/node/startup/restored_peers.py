@@ -4,8 +4,6 @@
 and creates a CA. The flags take precedence, as they do on a new node.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A member's files, opened: the log, the store, and `member.json`."""
 
-from __future__ import annotations
-
 import errno
 import time
 from collections.abc import Sequence

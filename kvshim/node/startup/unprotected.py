@@ -1,7 +1,5 @@
 """Refuses a new cluster or new settings that drop a protection which was asked for (ADR 0078)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from kvshim.base.errors import KvshimError, StartupError

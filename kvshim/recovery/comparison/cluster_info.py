@@ -3,8 +3,6 @@
 A node asks when it starts on an empty disk, and while it waits for its first snapshot.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import aclosing

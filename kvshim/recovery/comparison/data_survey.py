@@ -4,8 +4,6 @@ All sources are asked at once. One that fails or hangs costs `SECONDS_MAX`, and 
 is changed. A node imports this module only when it needs advice.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Iterator, Sequence
 from concurrent.futures import Future, wait
@@ -56,7 +54,7 @@ def advised(finding: DataLost, data_dir: DataDir, config: Config) -> DataLost:
     """Add advice to a node's refusal. Blocks; the data directory is locked."""
     try:
         compared = compare_now(read_local(gather(data_dir)), NodeSetup.of(config))
-    except (KvshimError, OSError):  # the finding matters more
+    except KvshimError, OSError:  # the finding matters more
         return finding
     return DataLost(finding.finding).with_advice(
         RecoveryProcedure(compared).refusal_advice(finding)

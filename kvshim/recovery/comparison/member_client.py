@@ -4,8 +4,6 @@ An outsider has no id, and gets only the answers that anybody gets. A member's c
 member's id, so only the process that has locked the member's directory may create one.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
@@ -152,6 +150,6 @@ def recorded_options(directory: Path, setup: NodeSetup) -> TransportOptions:
                 trust_file(tls, setup.peer_ca_file)
             if setup.peer_cert_file:
                 tls.load_cert_chain(setup.peer_cert_file, setup.peer_key_file, password="")
-    except (OSError, KvshimError):
+    except OSError, KvshimError:
         return TransportOptions(directory)
     return TransportOptions(directory, client_tls=tls)

@@ -1,7 +1,5 @@
 """Asks the other members where their logs end. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

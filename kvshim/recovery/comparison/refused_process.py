@@ -3,8 +3,6 @@
 It asks them as an outsider, so it neither votes nor serves. Blocks; the data directory is locked.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import aclosing, suppress

@@ -3,8 +3,6 @@
 The order in which the two connected says nothing about their data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final

@@ -5,8 +5,6 @@ all: SQLite would create a new, empty WAL, and the next start would find nothing
 has the directory locked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

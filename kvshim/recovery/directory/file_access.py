@@ -1,7 +1,5 @@
 """Finds what keeps a process from files that may be intact, so that no loss is advised for them."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -3,8 +3,6 @@
 The calling thread owns everything, and has the data directory locked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

@@ -5,8 +5,6 @@
 The file exists while a recovery is in progress, so that a start can detect an unfinished one.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 from pathlib import Path

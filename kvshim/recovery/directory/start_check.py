@@ -9,8 +9,6 @@ Stores are removed only after this decision, and only if the member or its clust
 of the data.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from enum import Enum, auto
 from pathlib import Path

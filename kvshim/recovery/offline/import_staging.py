@@ -5,8 +5,6 @@ data is a complete member, whose other files are created next to the draft. If a
 interrupted, the draft remains: no node starts on it, and the next command removes it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Only members are given stored data, so the command calls as the stopped member, 
 has locked. It opens no port, and takes no part in Raft. The calls have a thread of their own.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future

@@ -3,8 +3,6 @@
 Keys, leases, users, roles and the cluster's settings always survive.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """Writes a stopped node's store as a snapshot for etcd. The caller has its directory locked."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ Reading it opens log and store as a start does, which checks all of the log, and
 their contents. The calling thread owns everything, and has the data directory locked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace

@@ -12,8 +12,6 @@ majority may have acknowledged them. The calling thread owns everything; the dat
 locked.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable, Sequence

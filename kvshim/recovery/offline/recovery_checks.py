@@ -1,7 +1,5 @@
 """Decides whether a stopped member can be recovered. The caller has its directory locked."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from kvshim.advice.damage_steps import MAKE_SPACE

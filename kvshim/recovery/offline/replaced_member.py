@@ -4,8 +4,6 @@ The old member's files may be in any state. They are moved to `<data-dir>/backup
 deleted. The caller has locked the directory.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path

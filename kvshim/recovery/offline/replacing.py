@@ -5,8 +5,6 @@ swapped, the marker of an unfinished import refuses every start. The old files a
 Nor is etcd's folder, which is renamed last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path

@@ -5,8 +5,6 @@ created next to the draft of the store. Renaming the draft is the last step: bef
 starts on them. The calling thread owns everything.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 The calling thread owns everything, and no other process uses the draft's folder.
 """
 
-from __future__ import annotations
-
 import secrets
 import tempfile
 from collections.abc import Iterator

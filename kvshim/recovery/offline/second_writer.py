@@ -4,8 +4,6 @@ Silence proves nothing, so members and backups that cannot be reached are only n
 caller has the directory locked.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Sequence

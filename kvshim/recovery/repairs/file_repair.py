@@ -4,8 +4,6 @@ The log says whose they are. What cannot be rebuilt stays as it is, and whoever 
 refuses the start. Used by the thread that starts the node, while the directory is locked.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Mapping

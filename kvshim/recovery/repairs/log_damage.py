@@ -4,8 +4,6 @@
 request. The calling thread owns everything, and has the data directory locked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ it with losses, the node waits for the operator: every restart would read the wh
 Under systemd it exits instead, with the code that prevents a restart. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Final

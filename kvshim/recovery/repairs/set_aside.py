@@ -3,8 +3,6 @@
 They may be the last copies of those writes, and `kvshim import` reads them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Sequence

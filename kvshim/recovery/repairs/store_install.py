@@ -4,8 +4,6 @@ The transaction in which the log names the copy is the commit point. Before it a
 same damage again; after it, an ordinary member. Blocks; the caller has the directory locked.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from dataclasses import dataclass, field, replace

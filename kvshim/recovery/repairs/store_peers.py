@@ -5,8 +5,6 @@ Addresses also come from `joined.json`, `--initial-cluster`, and members that di
 own connections are refused, so the member neither votes nor counts as present. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Iterable, Sequence

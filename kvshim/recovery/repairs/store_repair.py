@@ -4,8 +4,6 @@ Raft does not run meanwhile, and the log and the store are unchanged until a cop
 (ADR 0043). Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable

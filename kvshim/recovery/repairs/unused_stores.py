@@ -1,7 +1,5 @@
 """Keeps the stores that a member does not use, but that its log does not supersede. Blocks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ Changes go through the log, and apply allows or refuses them. etcd sends reads t
 here they are linearizable reads, which return the same. Event loop.
 """
 
-from __future__ import annotations
-
 import time
 
 from google.protobuf.message import Message

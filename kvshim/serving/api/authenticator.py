@@ -5,8 +5,6 @@ threads with a bounded queue hash passwords, so that logins delay nothing else. 
 nor tokens are ever logged. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

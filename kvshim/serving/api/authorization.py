@@ -6,8 +6,6 @@ log. Apply checks what the log carries, by the user and revision that `ClientPro
 command. The rules are those of etcd's `server/etcdserver/v3_server.go` and `api/v3rpc`. Event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
@@ -310,7 +308,7 @@ class Authorizer:
 
 def _closing(
     replies: AsyncIterator[Message | bytes],
-) -> aclosing[AsyncGenerator[Message | bytes, None]]:
+) -> aclosing[AsyncGenerator[Message | bytes]]:
     """Pass on the end of a stream, so that its handler frees at once what it holds."""
     assert isinstance(replies, AsyncGenerator)
     return aclosing(replies)

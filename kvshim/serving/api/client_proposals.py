@@ -1,7 +1,5 @@
 """Proposes clients' commands: checks the quota, goes through the log, completes the header."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from typing import TypeAlias, TypeVar, cast
 

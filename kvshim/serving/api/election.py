@@ -1,7 +1,5 @@
 """v3electionpb.Election: leader election among clients, as in etcd."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, suppress

@@ -1,7 +1,5 @@
 """The header of every response: the cluster and member that answered, the revision and the term."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.pb.etcd import rpc_pb2

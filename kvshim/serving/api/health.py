@@ -4,8 +4,6 @@ The status is SERVING from the start until `shutdown`, because the transport ans
 the node is ready. Event loop only.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """Interceptors that check for a leader if the client requires one, and log slow calls."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
 from time import perf_counter

@@ -1,7 +1,5 @@
 """etcdserverpb.KV: ranges, puts, deletes, transactions and compaction."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from functools import partial
 

@@ -4,8 +4,6 @@ As etcd's monitor does (server/etcdserver/api/v3rpc/interceptor.go). The Watch s
 streams itself, since they have a failure of their own. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """etcdserverpb.Lease: granting, renewing, revoking and listing leases."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ Requests go to the same handlers as clients' requests, checks included, on behal
 asked for the lock. Errors look as they do to a program that uses etcd's Go client. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """v3lockpb.Lock: locks for clients that cannot build them from transactions, as in etcd."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 
@@ -53,7 +51,7 @@ class LockService:
         try:
             await wait_for_older(self._client, queue, revision, call)
             found = await self._client.range(rpc_pb2.RangeRequest(key=key), call)
-        except (RequestError, asyncio.CancelledError):
+        except RequestError, asyncio.CancelledError:
             with suppress(RequestError):  # otherwise the lease's end deletes the key
                 await self._client.delete(rpc_pb2.DeleteRangeRequest(key=key), call)
             raise

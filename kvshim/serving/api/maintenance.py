@@ -1,7 +1,5 @@
 """etcdserverpb.Maintenance: status, alarms, hashes, snapshots, and defragmentation."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -5,8 +5,6 @@ revision of the first, so a slow client holds no snapshot open. A later compacti
 revision ends the stream with its error, as in etcd (`server/etcdserver/v3_server.go`).
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from kvshim.base.requests import Range, read_range

@@ -4,8 +4,6 @@ The keys, requests and rules are those of etcd's Go client (`client/v3/concurren
 users and those of the services wait in one queue. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from contextlib import aclosing

@@ -4,8 +4,6 @@ The two versions differ only in their package name, so v1's messages are derived
 description, the one that `grpcio-reflection` contains. Event loop only.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

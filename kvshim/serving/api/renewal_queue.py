@@ -3,8 +3,6 @@
 A module of its own, so that it is compiled. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from array import array
 from collections.abc import Sequence

@@ -6,8 +6,6 @@ the disk, and none for a client that has stopped reading. Reader threads write a
 steps, so that lists continue in between. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import math
@@ -79,7 +77,7 @@ class Snapshots:
 
     async def send(
         self, piece_bytes: int, to: str, deadline_seconds: float | None = None
-    ) -> AsyncGenerator[tuple[bytes, int], None]:
+    ) -> AsyncGenerator[tuple[bytes, int]]:
         """Yield pieces, each with the number of bytes after it.
 
         The last one is the SHA-256 of all. A client that receives all of them has a backup, which

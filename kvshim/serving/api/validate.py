@@ -3,8 +3,6 @@
 The rules, their order and their errors are etcd's (`server/etcdserver/api/v3rpc/key.go`). Pure.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, field

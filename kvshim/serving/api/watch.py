@@ -4,8 +4,6 @@ Each stream has one reader task and one sender task, in one task group. Both end
 Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

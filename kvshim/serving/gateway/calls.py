@@ -1,7 +1,5 @@
 """A request of the gateway as handlers see it: `base.rpc.Call` and `BidiCall`. Event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 

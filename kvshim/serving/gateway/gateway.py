@@ -4,8 +4,6 @@ A unary answer is one JSON value with its length. A stream's answers are lines `
 its error is the last line. Calls count in the same metrics as those of gRPC.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager

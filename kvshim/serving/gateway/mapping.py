@@ -6,8 +6,6 @@ in the .proto files; unknown names are ignored; fields with their default are le
 the last value. Runs on any thread.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import json
@@ -134,7 +132,7 @@ def _check_base64(name: str, value: object) -> None:
         if len(text) % 4 and b"=" in text:
             raise ValueError
         base64.b64decode(text + b"=" * (-len(text) % 4), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         shown = compact(value)
         raise ValueError(f"invalid value for bytes field {name}: {shown[:64]}") from None
 

@@ -1,7 +1,5 @@
 """The gRPC methods by their HTTP paths, the same as etcd 3.7's; RangeStream has none."""
 
-from __future__ import annotations
-
 PREFIX = "/v3/"
 OLD_PREFIX = "/v3beta/"
 """etcd still answers at these paths."""

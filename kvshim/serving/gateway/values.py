@@ -3,8 +3,6 @@
 Only strings and brackets count here; the parser checks whether an object is well-formed.
 """
 
-from __future__ import annotations
-
 import re
 
 from kvshim.base.errors import Code, RequestError

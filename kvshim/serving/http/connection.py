@@ -4,8 +4,6 @@ Every step has a limit of time or size, because these ports are open to probes, 
 who finds them: a client that is slow or silent, or sends too much, is disconnected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from http import HTTPStatus

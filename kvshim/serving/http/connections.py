@@ -1,7 +1,5 @@
 """The open HTTP/1.1 connections, each served in a task of its own. Event loop only."""
 
-from __future__ import annotations
-
 import asyncio
 
 from kvshim.limits import LimitHits
@@ -152,7 +150,7 @@ async def _close(writer: asyncio.StreamWriter) -> None:
     try:
         async with asyncio.timeout(CLOSE_SECONDS_MAX):
             await writer.wait_closed()
-    except (TimeoutError, asyncio.CancelledError):
+    except TimeoutError, asyncio.CancelledError:
         writer.transport.abort()
     except OSError as error:
         drop_tracebacks(error)

@@ -1,7 +1,5 @@
 """One HTTP/1.1 request and its response, with h11 for the protocol. Event loop only."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable

@@ -3,8 +3,6 @@
 `HealthSource` provides the facts; the node implements it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Limits of what one client of plain HTTP may cost the server. Pure data."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raft.transport.rate_limit import Rate

@@ -1,7 +1,5 @@
 """`/version`, `/metrics` and `/debug/vars`. Event loop; the metrics are rendered on a thread."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 from collections.abc import Awaitable, Callable, Mapping

@@ -4,8 +4,6 @@ Texts and status codes are those of Go's `net/http`, which etcd answers with. Ev
 handlers are coroutines and must not block.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Awaitable, Callable, Mapping

@@ -3,8 +3,6 @@
 `bind` opens the listening sockets and can fail, `start` begins to answer, `stop` closes everything.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 from functools import partial

@@ -4,8 +4,6 @@ The client port checks hosts as etcd does. Unlike etcd, it refuses the API to a 
 origin is not allowed: a POST takes effect even if the browser hides its answer. Event loop only.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from urllib.parse import urlsplit

@@ -3,8 +3,6 @@
 They use the node's regular addresses, and report that the member is alive but not ready.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path

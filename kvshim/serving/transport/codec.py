@@ -1,7 +1,5 @@
 """Encodes and decodes request and response messages. Shared by all transports."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Final, TypeVar, assert_never
 

@@ -5,8 +5,6 @@ the open files. A connection above it gets a reserved slot, where it may ask for
 over HTTP/1.1 and nothing else.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

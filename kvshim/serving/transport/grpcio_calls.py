@@ -3,8 +3,6 @@
 `grpc` has no type hints; `ServicerContext` declares the used part of its context. Event loop only.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NoReturn, Protocol

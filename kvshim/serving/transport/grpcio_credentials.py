@@ -5,8 +5,6 @@ that it is imported in. Flags that it cannot support are refused here, never ign
 certificate fetcher runs on a thread of grpcio, once a handshake.
 """
 
-from __future__ import annotations
-
 import grpc
 
 from kvshim.base.errors import StartupError

@@ -3,8 +3,6 @@
 Call `prepare` before anything imports grpc. This module imports nothing of grpc.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ client that left, a server that stops, a bug. Clients see a status and a short t
 traceback. Event loop only.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping

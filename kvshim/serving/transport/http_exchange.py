@@ -4,8 +4,6 @@ A transport makes an `Exchange` of each request, and an `Application` answers it
 HTTP/2 therefore get the same answers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence

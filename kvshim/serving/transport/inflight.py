@@ -5,8 +5,6 @@ period. So unary calls get the grace period; then every remaining call is cancel
 with etcd's "server stopped". Event loop only; knows no RPC library.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from types import TracebackType

@@ -1,7 +1,5 @@
 """Listening sockets for the URLs of the flags. Blocking, used at start."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Sequence

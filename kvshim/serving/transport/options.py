@@ -1,7 +1,5 @@
 """The flags that concern the servers for clients. Pure data."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from kvshim.config import Config, Url

@@ -5,8 +5,6 @@ on a protocol by ALPN, that decides and no byte is looked at. The detector then 
 over to its protocol and plays no further part.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import cast

@@ -5,8 +5,6 @@ once a minute, all addresses together get a few lines, and the next line says ho
 out.
 """
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Callable

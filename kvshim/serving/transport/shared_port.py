@@ -3,8 +3,6 @@
 A TLS client begins with a handshake record, whose first byte begins no other protocol. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Sequence
@@ -25,7 +23,7 @@ class SharedListener(ClientListener):
         try:
             async with asyncio.timeout(service.handshake_seconds_max):
                 first = await _first_byte(connection)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             connection.close()
             return
         except asyncio.CancelledError:

@@ -11,8 +11,6 @@ clients itself. Its connection is then closed at a quiet moment, and the client 
 (`kvshim.cluster.membership.client_forwarding`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Protocol, cast

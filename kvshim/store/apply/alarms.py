@@ -4,8 +4,6 @@ While NOSPACE is raised, apply refuses commands that would store more, on every 
 CORRUPT is raised, it refuses changes of keys and leases (etcd `server/etcdserver/apply`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, TypeAlias
 

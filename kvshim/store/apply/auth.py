@@ -6,8 +6,6 @@ logins, to the rest of the node. Checks, their order and their errors are etcd's
 Every batch publishes the state, possibly on the event loop: that must not block.
 """
 
-from __future__ import annotations
-
 import time
 from base64 import b64decode
 from bisect import bisect_left

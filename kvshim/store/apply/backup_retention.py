@@ -4,8 +4,6 @@ Each member publishes its explicit flags, and `apply.members` stores the longest
 the members change. That value stays in force when no member has the flag any more.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -4,8 +4,6 @@ A command's request is one of `kvshim.base.requests` for a write of KV, whose by
 unchanged, and a protobuf message for all others. Pure; any thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 

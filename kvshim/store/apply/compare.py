@@ -4,8 +4,6 @@ All comparisons of a transaction, nested ones included, see the state before it 
 `server/etcdserver/txn/txn.go`). Pure reads of a view; any thread.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.errors import DamagedRow

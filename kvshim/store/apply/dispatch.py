@@ -4,8 +4,6 @@ Clock, randomness and environment have no influence. The result depends on the s
 alone. Runs in a batch, possibly on the event loop: must not block.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from kvshim.auth.registry import AuthRegistry

@@ -5,8 +5,6 @@ be decoded here cannot be decoded on any member: all of them refuse it and conti
 failure, while a command is applied, may have its cause in this member, which then stops.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.message import DecodeError

@@ -5,8 +5,6 @@ has or had. It is in use once the log names it. The log never names a generation
 the applied entries; it is removed when the next snapshot comes, or at the next start. Any thread.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from contextlib import suppress

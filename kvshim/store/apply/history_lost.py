@@ -5,8 +5,6 @@ Everything that clients have read is then older than everything that follows, as
 import`. Apply thread.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from kvshim.base.types import KeyRange

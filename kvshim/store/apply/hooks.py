@@ -1,7 +1,5 @@
 """The callbacks through which the state machine reaches the rest of a node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The command contains the proposer's clock, so that all members agree on expiry. 
 may spend a token again: a joiner that crashed half-way continues, while a second joiner is refused.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.errors import TokenRefused

@@ -6,8 +6,6 @@ revision (etcd `server/lease/lessor.go`).
 Runs in a batch; a grant possibly on the event loop, so it must not block.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.errors import LeaseExists, LeaseNotFound, LeaseTTLTooLarge

@@ -4,8 +4,6 @@ Between the first step and the last nothing else changes the store, so that the 
 contains every acknowledged write (`kvshim.node.front_ends.log_move`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.errors import LogMoveRefused

@@ -14,8 +14,6 @@ A store that is damaged, or differs from the others', is replaced too. Applying 
 wait, and the leader's store replaces this one (`kvshim.cluster.integrity.resync`).
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

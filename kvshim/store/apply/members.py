@@ -6,8 +6,6 @@ standby is added to the core as a learner; a learner that becomes a spare is rem
 and stays in the list.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, Protocol
 

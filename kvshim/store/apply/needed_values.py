@@ -3,8 +3,6 @@
 Apply may be unable to get past such a write if one of them is damaged (ADR 0008). Any thread.
 """
 
-from __future__ import annotations
-
 from kvshim.base.requests import Compare, Operation, Put, Txn
 from kvshim.base.types import KeyRange
 from kvshim.store.mvcc.view import ReadView

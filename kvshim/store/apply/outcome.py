@@ -3,8 +3,6 @@
 Plain values, created in a batch and handed to the event loop only at its end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeAlias

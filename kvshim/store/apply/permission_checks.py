@@ -4,8 +4,6 @@ Each batch checks every command while authentication is on, and the API checks w
 go through the log (etcd `server/etcdserver/apply/auth.go`). Pure reads of a view; any thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -5,8 +5,6 @@ never half done (etcd `server/etcdserver/txn/{put,delete}.go`).
 Runs in a batch, possibly on the event loop: must not block.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -8,8 +8,6 @@ a key how far it will compact, and compacts only after that write. The record ta
 the deletion of a key, which costs nothing either.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

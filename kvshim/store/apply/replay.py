@@ -3,8 +3,6 @@
 The calling thread is the store's only user.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NoReturn

@@ -4,8 +4,6 @@ Every member needs the effects of a command, but its response is needed only whe
 for it. Other members, and a log that is replayed, read nothing for the response.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.errors import DamagedRow

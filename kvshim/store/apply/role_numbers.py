@@ -3,8 +3,6 @@
 They belong to the cluster and not to a node: every leader uses the same numbers.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.config.role_numbers import RoleNumbers

@@ -7,8 +7,6 @@ Members compare the segments that both have, so nothing is stored and a member m
 Each batch feeds the hash, possibly on the event loop; any thread may read `segments`.
 """
 
-from __future__ import annotations
-
 import struct
 import threading
 import zlib

@@ -3,8 +3,6 @@
 All writes of kube-apiserver are of this kind. A command on a range of keys may take seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

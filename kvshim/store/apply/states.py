@@ -8,8 +8,6 @@ The state changes only under the machine's lock. The caller of `apply` enters an
 apply thread makes all other transitions. Tests check each one (docs/dev/threads.md).
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

@@ -5,8 +5,6 @@ branches are checked (etcd `server/etcdserver/txn/txn.go`). A read-only transact
 view; one that writes runs in a batch, possibly on the event loop: it must not block.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.errors import AnswerTooLarge, FutureRevision, KeyNotFound, RevisionCompacted

@@ -6,8 +6,6 @@ members have announced support, and every proposer respects `LEAST_VERSIONS`. Th
 `user_version`, so a snapshot carries it and an older binary refuses the file. docs/adr/0016.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Protocol
 

@@ -4,8 +4,6 @@ This module knows transactions and files. Keys and revisions belong to `store.mv
 writing connection belongs to the one that has the gate's write claim (docs/dev/threads.md).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ WAL is short, syncing the WAL takes its place. No I/O and no clock. The writer c
 checkpoint thread decides; a count that is lost between the two only moves a checkpoint.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

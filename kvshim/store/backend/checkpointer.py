@@ -10,8 +10,6 @@ the WAL before the copy, and the database before the WAL starts over, so this in
 cut. It does not sync the database after a copy that a commit overlapped: `_sync_database` does.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ file with many free pages is rebuilt by `VACUUM INTO` instead. Neither holds the
 continue. Any thread; each call uses connections of its own.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager

@@ -12,8 +12,6 @@
 that starts the node uses this module once.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -5,8 +5,6 @@ If the disk is full, opening the data directory deletes the file.
 `create_if_missing` creates it again later. Any thread, one at a time.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

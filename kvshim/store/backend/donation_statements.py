@@ -3,8 +3,6 @@
 Each list reads one tree only, so that a dead page of another tree does not end it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _SPAN: Final = "id BETWEEN ?1 AND ?2 AND typeof(id) = 'integer' ORDER BY id LIMIT ?3"

@@ -1,7 +1,5 @@
 """The files of a SQLite database, as names in a directory. Any thread."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -6,8 +6,6 @@ not wait for a reader that exceeds the limit: SQLite answers BUSY, and the check
 Any thread.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

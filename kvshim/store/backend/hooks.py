@@ -1,7 +1,5 @@
 """The callbacks by which a store and its database report to the node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

@@ -12,8 +12,6 @@ What a function has kept is durable when it returns. All functions raise `OSErro
 this module only when it has something to keep.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

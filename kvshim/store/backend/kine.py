@@ -4,8 +4,6 @@ Only the present keys are read. The database is opened read-only. The calling th
 connection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

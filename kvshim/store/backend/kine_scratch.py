@@ -3,8 +3,6 @@
 The calling thread owns the connections.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -95,7 +93,7 @@ def _number(path: Path, statement: str) -> int | None:
     try:
         with opened_saved(path) as db:
             found = db.execute(KINE_APPLICATION).get and db.execute(statement).get
-    except (apsw.CorruptError, apsw.NotADBError, apsw.SQLError, UnicodeDecodeError):
+    except apsw.CorruptError, apsw.NotADBError, apsw.SQLError, UnicodeDecodeError:
         return None
     except apsw.Error as error:
         raise StorageError(f"cannot read {path}: {error}") from error

@@ -5,8 +5,6 @@
 Each command that makes a backup writes the record once the backup is complete and durable.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -52,7 +50,7 @@ def last_backup(data_dir: Path) -> BackupRecord | None:
             revision=int(kept["revision"]),
             may_lack_writes=bool(kept.get("may_lack_writes")),
         )
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

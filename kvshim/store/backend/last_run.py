@@ -4,8 +4,6 @@ After a crash, the kernel still has every page that the process wrote. After a p
 copy of a running node, only the disk has them, and a disk may lie. Any thread.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Decides whether a database of a data directory has lost its WAL. Any thread."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from pathlib import Path
 

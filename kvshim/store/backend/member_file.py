@@ -6,8 +6,6 @@ it, in one durable step. A directory of an older version has no such file. An ab
 unknown, which is never a reason to refuse a start. Fields that this version does not know are kept.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -208,7 +206,7 @@ def read_member(data_dir: Path) -> MemberNote | None:
         return None
     except OSError as error:
         raise StartupError(f"cannot read {path}: {error.strerror or error}") from error
-    except (ValueError, TypeError, AttributeError, OverflowError):
+    except ValueError, TypeError, AttributeError, OverflowError:
         if exists(data_dir / KEEP_NAME):
             raise StartupError(
                 f"{path} is damaged, and had recorded why this data must not be used as it is:"

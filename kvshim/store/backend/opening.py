@@ -4,8 +4,6 @@ An existing file is first checked through a read-only connection that copies not
 refused file stays unchanged. The thread that starts the node uses this module.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress

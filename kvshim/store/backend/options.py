@@ -1,7 +1,5 @@
 """The options of kv.db, with measured defaults. Plain values."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -9,8 +9,6 @@ main files, in a copy without `lock`. Any other entry with such a name is a conf
 would overwrite or delete it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable

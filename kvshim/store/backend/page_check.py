@@ -6,8 +6,6 @@ run first but each one forwards, and the walk finds their pages in the system's 
 affects only the cost: the runs always cover all ids. One thread at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from typing import Final

@@ -5,8 +5,6 @@ WAL is never pinned. Pages of one revision fit together, because versions never 
 compaction removes them: a page raises `Outdated` if one has passed the revision that it needs.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

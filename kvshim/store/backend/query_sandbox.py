@@ -5,8 +5,6 @@ authorizer refuses all but reading, and so ATTACH, VACUUM INTO and PRAGMA. The l
 that of the whole process's SQLite: nothing else may use SQLite meanwhile, except `field`.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Parses one page of a b-tree, any byte of which may be wrong (sqlite.org/fileformat.html)."""
 
-from __future__ import annotations
-
 import struct
 from contextlib import suppress
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Integers in the pages of a database (sqlite.org/fileformat.html)."""
 
-from __future__ import annotations
-
 
 def varint_at(data: bytes, start: int) -> tuple[int, int]:
     """A signed number of 64 bits, and where it ends. Raises `IndexError`."""

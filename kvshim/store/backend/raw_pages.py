@@ -3,8 +3,6 @@
 The layout is that of sqlite.org/fileformat.html. No file is changed. One thread at a time.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -87,7 +85,7 @@ def opened_pages(path: Path, options: BackendOptions) -> Iterator[RawPages]:
 def _read(file: apsw.VFSFile, size: int, offset: int) -> bytes:
     try:
         return file.xRead(size, offset).ljust(size, b"\0")
-    except (apsw.IOError, apsw.CorruptError):
+    except apsw.IOError, apsw.CorruptError:
         return bytes(size)
 
 

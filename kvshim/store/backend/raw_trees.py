@@ -5,8 +5,6 @@ its parent's bounds. Any other page leaves a *gap* as wide as those bounds. An o
 sound: only another tree shows that. One thread at a time.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from itertools import pairwise

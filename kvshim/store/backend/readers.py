@@ -1,7 +1,5 @@
 """Read-only connections: a bounded pool, and a few for short reads."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@
 would do the same, but copies each page that a batch changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import apsw

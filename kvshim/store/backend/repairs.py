@@ -8,8 +8,6 @@ that is interrupted repeats these calls, and counts once. Safety never depends o
 unreadable one is empty.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -71,7 +69,7 @@ def recorded_repairs(data_dir: Path) -> list[RepairRecord]:
     try:
         values = json.loads((data_dir / RECORD_NAME).read_bytes())
         return [from_json(RepairRecord, value) for value in values]
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return []
 
 
@@ -145,7 +143,7 @@ def keep_damaged(data_dir: Path, part: Part, files: Iterable[Path]) -> Path | No
         kept_files.make_folders(folder.parent, folder)
         way = kept_files.link if part is Part.STORE else kept_files.copy_atomically
         kept_files.duplicate(new, folder, way)
-    except (OSError, StorageError):
+    except OSError, StorageError:
         return None
     return folder
 

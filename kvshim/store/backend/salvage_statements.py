@@ -3,8 +3,6 @@
 No statement sorts or keeps a set: SQLite would do that in memory.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -3,8 +3,6 @@
 The calling thread owns the connections.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path

@@ -16,8 +16,6 @@ Rows carry the checksum, and pages do not. SQLite's checksum VFS costs next to n
 from then on intact pages read as damaged.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 APPLICATION_ID: Final = 0x6B767368

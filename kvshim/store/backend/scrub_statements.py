@@ -3,8 +3,6 @@
 Damage can change the type of any value, and SQLite then compares it differently without an error.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.store.backend.version_ids import SUB_BITS

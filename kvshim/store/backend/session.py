@@ -5,8 +5,6 @@ every method here runs its statement to the end, except `iterate`: its caller mu
 close the iterator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -109,7 +107,7 @@ class Session:
             raise storage_error(error) from error
         return rows
 
-    def iterate(self, sql: str, parameters: Row = ()) -> Generator[Row, None, None]:
+    def iterate(self, sql: str, parameters: Row = ()) -> Generator[Row]:
         """Rows, fetched as the caller iterates."""
         try:
             cursor = self._db.execute(sql, parameters)

@@ -6,8 +6,6 @@ So this calls the methods of SQLite's own open file through ctypes, which releas
 other thread may use the connection meanwhile.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

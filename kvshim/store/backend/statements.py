@@ -6,8 +6,6 @@ statement over a range exists twice, because `key < ?2` must be in the text for 
 scan there.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ A plain read-only connection is not enough. It creates a missing WAL, which hide
 start that one was lost, and it rebuilds the WAL's index, the file -shm. One thread at a time.
 """
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 from typing import Final

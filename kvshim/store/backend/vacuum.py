@@ -3,8 +3,6 @@
 `upkeep.free_pages` decides when. Any thread may ask; the apply thread does the work.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future

@@ -5,8 +5,6 @@ SQLite reads a row's leaf, and then each overflow page by itself. This finds the
 damage: a wrong page costs one read. Reader threads.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import resource

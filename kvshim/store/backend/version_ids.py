@@ -5,8 +5,6 @@ order of their creation, and it makes "the newest up to revision R" one comparis
 16.7 million changes in one revision; the other 39 hold 549 thousand million revisions.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.types import Revision

@@ -11,8 +11,6 @@ is all that 0.2.0 accepts. It may have an earlier one if 0.2.0 wrote it, which r
 after checkpoints that were not synced.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from pathlib import Path

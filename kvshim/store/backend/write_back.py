@@ -4,8 +4,6 @@ A sync queues all of them at once, and the log's next sync waits for the last on
 nothing durable, and replaces no sync (docs/adr/0065). For the thread that runs the checkpoint.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

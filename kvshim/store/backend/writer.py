@@ -13,8 +13,6 @@ With a long `--backend-batch-interval` a transaction may be *extended* beyond th
 COMMIT takes too long for the event loop, which therefore asks `may_write_now` and `may_read_now`.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -13,8 +13,6 @@ their keys and values. Each element stores the offset from its own start to its 
               pages, transaction (u64 each), FNV-1a of all that
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import Final, Self

@@ -5,8 +5,6 @@ nothing in the file: a page that is out of range, has the wrong kind or forms a 
 `BadBboltFile`. The calling thread owns everything.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ first key to the level above, so memory hardly grows with the amount written. On
 pages, which name the root, are written last. Nested buckets are not supported.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from typing import BinaryIO, Final

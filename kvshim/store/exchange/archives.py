@@ -4,8 +4,6 @@ The first bytes of a file determine its kind, not its name. An archive with seve
 refused, since only the operator knows which of them to import.
 """
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import io

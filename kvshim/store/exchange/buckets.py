@@ -4,8 +4,6 @@ As in etcd 3.7 (`server/storage/schema`): revisions of versions as HashKV hashes
 leases and alarms as protobuf, members as JSON, numbers as eight bytes, big-endian.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ A snapshot ends with its own SHA-256. In a data directory the store may lag behi
 behind other members. Nothing is modified. The file is locked, so that etcd cannot start meanwhile.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import json
@@ -174,7 +172,7 @@ def voters_of(file: BboltFile) -> frozenset[int]:
         state = json.loads(dict(file.bucket(META)).get(CONF_STATE, b"{}"))
         voters = frozenset(state.get("voters", ()))
         return voters if voters.union(state.get("learners", ())) == members else members
-    except (ValueError, AttributeError, TypeError):
+    except ValueError, AttributeError, TypeError:
         return frozenset()
 
 

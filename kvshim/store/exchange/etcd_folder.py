@@ -1,7 +1,5 @@
 """etcd's folder `member` in a data directory: what it holds, and setting it aside. Blocks."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

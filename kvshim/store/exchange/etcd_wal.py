@@ -4,8 +4,6 @@ A file is a series of frames: an 8-byte length, whose upper bits hold the paddin
 Zeros follow the last one. Checksums are not verified, since no data is taken from the log.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from dataclasses import dataclass, field

@@ -10,8 +10,6 @@ the deletions made at it.
 One step at a time, on any thread.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import dataclass
 from typing import BinaryIO, Final

@@ -5,8 +5,6 @@ connection pooler. The SQL works with every version of kine's schema: ids of 32 
 names of any collation. Blocking; the calling thread owns the connection.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

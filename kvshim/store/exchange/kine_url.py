@@ -1,7 +1,5 @@
 """Translates kine's PostgreSQL URL for libpq, so that both reach the same table. Pure."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final

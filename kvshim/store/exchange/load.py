@@ -5,8 +5,6 @@ number. All imported versions keep their revisions. The calling thread is the st
 `on_progress` is called often with the number of keys or versions so far.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final, TypeVar

@@ -4,8 +4,6 @@ The rule is that of an election (Raft paper, section 5.4.1): data that is at lea
 logs of a majority of the voters contains every committed entry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import combinations

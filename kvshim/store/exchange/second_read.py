@@ -3,8 +3,6 @@
 The source is streamed, in any order of keys. The calling thread is the store's only user.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

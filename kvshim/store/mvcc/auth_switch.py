@@ -5,8 +5,6 @@ revision of the users. Releases up to 0.5.0 leave that row as it is, but their `
 raises the revision above it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 META_NAME: Final = "auth_enabled_at"

@@ -7,8 +7,6 @@ writes the buffered rows, and so sees them.
 Runs in a batch, possibly on the event loop: must not block.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable
 from typing import Any, Final
 
@@ -151,7 +149,7 @@ class BatchSession(Session):
         self.write()
         return super().all(sql, parameters)
 
-    def iterate(self, sql: str, parameters: Row = ()) -> Generator[Row, None, None]:
+    def iterate(self, sql: str, parameters: Row = ()) -> Generator[Row]:
         self.write()
         return super().iterate(sql, parameters)
 

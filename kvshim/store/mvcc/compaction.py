@@ -11,8 +11,6 @@ crash, or if a newer compaction began first, also as in etcd. Nor is there one o
 whose sweep visits only the versions that the index names (docs/adr/0065). Apply thread.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Final

@@ -4,8 +4,6 @@ Both work in steps, between the writer's batches. They only save work, so on dam
 answer that makes the compaction read everything (docs/adr/0065). Apply thread.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -5,8 +5,6 @@ keys of a range at a revision never change, so an entry is valid for as long as 
 read. Any thread.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import OrderedDict
 from typing import Final

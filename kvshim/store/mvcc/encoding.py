@@ -6,8 +6,6 @@ message, KeyValue's fields 1 to 4, the tag and length of field 5), the value its
 the bytes are those that etcd stores and hashes. Pure; see protobuf's encoding specification.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

@@ -5,8 +5,6 @@ first use and cached. Two threads that encode it at once get the same bytes, but
 has the event to itself may drop them. A read of the history creates a `PastEvent`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.requests import extent_at

@@ -3,8 +3,6 @@
 Any thread. Each `enter` has one `leave`, and nobody enters a retired generation.
 """
 
-from __future__ import annotations
-
 import threading
 
 from kvshim.store.backend.backend import Backend

@@ -12,8 +12,6 @@ compaction before it, and HashKV answers with that hash for a compacted revision
 read once.
 """
 
-from __future__ import annotations
-
 import struct
 import threading
 from collections.abc import Callable

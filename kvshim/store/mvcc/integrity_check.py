@@ -1,7 +1,5 @@
 """Runs the whole check (`mvcc.scrub`) at once, on a store that only the calling thread uses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from kvshim.base.errors import CorruptStore

@@ -1,7 +1,5 @@
 """The number of live keys, without a read for each scrape of the metrics. Any thread."""
 
-from __future__ import annotations
-
 from kvshim.base.types import KeyRange
 from kvshim.store.mvcc.view import ReadView
 

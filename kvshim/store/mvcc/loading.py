@@ -6,8 +6,6 @@ known, and the life gets a synthetic id in that revision, which no version has. 
 a store.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.errors import StorageError

@@ -3,8 +3,6 @@
 Either the stored bytes or the checksum are intact: the key lies between them, and it has matched.
 """
 
-from __future__ import annotations
-
 from kvshim.store.backend.session import Row
 from kvshim.store.backend.statements import CRC, CREATE_ID, ID, KEY, LEASE, VALUE, VERSION
 from kvshim.store.backend.version_ids import revision_of

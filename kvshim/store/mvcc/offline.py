@@ -1,7 +1,5 @@
 """Opens a store that no node is using. The calling thread owns it."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

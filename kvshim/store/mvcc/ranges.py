@@ -7,8 +7,6 @@ then sorted. keys_only leaves the lease out unless values are sorted by. A plain
 clients ask for, never becomes Python objects: SQLite joins its pairs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

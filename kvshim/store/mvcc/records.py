@@ -1,7 +1,5 @@
 """Small records that the store keeps besides keys. Plain values."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ compaction. Whether a revision can still be read is answered by the snapshot tha
 (`ReadView.is_intact`), so an expired entry can never lead to a wrong answer. Any thread.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -6,8 +6,6 @@ A cluster that writes no faster stays below the revision of the date. So a later
 of its revisions, even if the source is older than that cluster and knows nothing of it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.errors import StorageError

@@ -4,8 +4,6 @@ A row has the columns of `statements.GET_LIVE_ROW`. Damage can give a column any
 that is missing has NULL in them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from google_crc32c import value as checksum_of

@@ -8,8 +8,6 @@ reads then follow only to name the damage (docs/adr/0066).
 A mismatch means that a disk changed or lost what was written (docs/adr/0011). One thread at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass

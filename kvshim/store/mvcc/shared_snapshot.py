@@ -5,8 +5,6 @@ in each iteration. A read shares an earlier read's snapshot only while the store
 nothing since, so it sees what a snapshot of its own would show. Event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from time import perf_counter

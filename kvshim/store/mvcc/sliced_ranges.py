@@ -8,8 +8,6 @@ the response ends with `RevisionCompacted`, and is never padded. All functions h
 thread runs them, one thread at a time.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -9,8 +9,6 @@ running node only `ApplyMachine` calls `write`, possibly on the event loop; it c
 and `replace` on the apply thread.
 """
 
-from __future__ import annotations
-
 import threading
 from binascii import crc32
 from collections.abc import Callable, Iterator

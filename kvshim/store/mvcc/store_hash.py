@@ -1,7 +1,5 @@
 """Hashes a store's history in many short reads, so that no snapshot stays open. Reader thread."""
 
-from __future__ import annotations
-
 from kvshim.base.types import Revision
 from kvshim.store.mvcc.hashing import HashRun, hash_all
 from kvshim.store.mvcc.records import KeyValueHash

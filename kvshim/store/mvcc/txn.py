@@ -9,8 +9,6 @@ become too many are dropped, and watchers read them from the history. A command 
 keys than one revision has ids continues in the next revision.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable
 from typing import Final

@@ -5,8 +5,6 @@ transaction of the writer are views too, and also see what they have written. Ev
 verifies the rows that it returns, and raises `DamagedRow` (ADR 0008).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, Final, NamedTuple, TypeVar
@@ -463,7 +461,7 @@ class ReadView:
 
     def hashed_versions(
         self, bounds: tuple[int, int, int], after_id: int
-    ) -> Generator[tuple[Any, ...], None, None]:
+    ) -> Generator[tuple[Any, ...]]:
         """(id, key if it is a deletion, head, value if the hash covers it, tail), in order.
 
         `bounds` are the last ids of the compact revision, of the hashed revision, and of the
@@ -473,7 +471,7 @@ class ReadView:
 
     def exported_versions(
         self, compact: tuple[int, int], after_id: int, until_id: int
-    ) -> Generator[tuple[Any, ...], None, None]:
+    ) -> Generator[tuple[Any, ...]]:
         """The rows that a finished compaction leaves, for the caller to verify.
 
         `compact` are the first and last id of the compact revision. The other versions have a row
@@ -485,9 +483,7 @@ class ReadView:
         """The rows of one of the backend's statements, for modules that read more than keys."""
         return self._session.all(statement, parameters)
 
-    def iterate(
-        self, statement: str, parameters: tuple[Any, ...]
-    ) -> Generator[tuple[Any, ...], None, None]:
+    def iterate(self, statement: str, parameters: tuple[Any, ...]) -> Generator[tuple[Any, ...]]:
         """As `rows`, one at a time. The caller must close the iterator."""
         return self._session.iterate(statement, parameters)
 

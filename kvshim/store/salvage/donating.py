@@ -4,8 +4,6 @@ Each statement has its own snapshot, since a failed one may end its transaction.
 change, so only a compaction can come between them. A reader's thread.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Fills the holes in `history` with the intact versions of other members."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from kvshim.store.backend import salvage_statements as sql

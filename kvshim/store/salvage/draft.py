@@ -1,7 +1,5 @@
 """Writes the new store: copies the chosen rows, applies the log, compacts, and checks."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Examines a damaged store: what a new one would hold, and at which price."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import islice
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides whether old versions are kept: all that a compaction would leave, or none."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from kvshim.store.backend import salvage_statements as sql

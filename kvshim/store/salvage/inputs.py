@@ -1,7 +1,5 @@
 """What a salvage reads, and whom it tells. Plain values."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

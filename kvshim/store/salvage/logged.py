@@ -1,7 +1,5 @@
 """Reads the log beside a damaged store, and tells which keys its commands concern."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the tables of a damaged store, and refuses a file from which nothing can be trusted."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.version import FORMAT_VERSION

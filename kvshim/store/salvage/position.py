@@ -1,7 +1,5 @@
 """Reads the table `state`, which counts only if the versions and the log agree with it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -4,8 +4,6 @@ The newest claim about a key counts, be it its row in `kv` or an intact version.
 disagree, the index of `history` decides. A key on which no two of them agree is named.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from kvshim.base.types import KeyRange

@@ -1,7 +1,5 @@
 """Collects the losses of a salvage, and the findings that lower its grade."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

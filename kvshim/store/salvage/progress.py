@@ -1,7 +1,5 @@
 """Reports how far a salvage is, and ends it when its caller cancels."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final, TypeVar
 

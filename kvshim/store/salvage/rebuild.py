@@ -4,8 +4,6 @@ Neither changes the old files. Both block, so any thread but the event loop may 
 time for a folder. They raise only `SalvageError`, and then leave no file behind.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress

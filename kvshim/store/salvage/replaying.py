@@ -4,8 +4,6 @@ A lost key still has its row in `kv` here, so comparisons of its numbers come ou
 a write that replaces it takes it off the price.
 """
 
-from __future__ import annotations
-
 from kvshim.base.errors import DamagedRow, StorageError
 from kvshim.base.requests import Put
 from kvshim.base.types import KeyRange, LeaseID

@@ -1,7 +1,5 @@
 """What a salvage costs, and why one fails. Plain values."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum, IntEnum

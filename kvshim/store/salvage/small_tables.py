@@ -1,7 +1,5 @@
 """Reads `meta`, `alarms` and `leases`. They have no second witness, so any gap is a loss."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 
@@ -61,7 +59,7 @@ def _valid_setting(row: Row) -> Row | None:
     try:
         if (name := row[0].decode()) in _MESSAGES:
             _MESSAGES[name].FromString(row[1])
-    except (DecodeError, UnicodeDecodeError):
+    except DecodeError, UnicodeDecodeError:
         return None
     return name, row[1]
 

@@ -1,7 +1,5 @@
 """Reads users and roles. Damage never turns authentication off, nor locks the operator out."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
@@ -145,5 +143,5 @@ def _valid(kind: type[User | Role], row: Row) -> Row | None:
     try:
         is_valid = typed(bytes, bytes)(row) and kind.FromString(row[1]).name == row[0]
         return (row[0].decode(), row[1]) if is_valid else None
-    except (DecodeError, UnicodeDecodeError):
+    except DecodeError, UnicodeDecodeError:
         return None

@@ -4,8 +4,6 @@ The key and the numbers are stored twice: as plain columns, and in the encoded p
 will do if it gives the stored checksum. No checksum is ever computed for a doubtful value.
 """
 
-from __future__ import annotations
-
 from google.protobuf.message import DecodeError
 
 from kvshim.pb.etcd.kv_pb2 import Event

@@ -3,8 +3,6 @@
 It goes into the scratch database (`backend.salvage_statements`). Values stay in the old file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ Immutable from outside. A reader thread or the loop may fill its caches; two thr
 once get the same bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

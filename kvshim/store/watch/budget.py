@@ -4,8 +4,6 @@ Half of it is for the watchers themselves, and half for events that wait to be s
 never dropped: a stream that is refused memory falls behind, and catches up from the history later.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from typing import Final

@@ -5,8 +5,6 @@ that lists are not starved. `read_slice` runs on such a thread, on one snapshot,
 about `SLICE_BYTES`. The hub delivers the slices.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Sequence

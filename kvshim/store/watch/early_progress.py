@@ -5,8 +5,6 @@ revision, and waits until its watch of `/registry/pods/` has reached that. This 
 once. This module chooses the watchers and the moment; their streams decide what is safe to send.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.base.types import Revision

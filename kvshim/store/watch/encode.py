@@ -4,8 +4,6 @@ Field numbers are those of `etcdserverpb.WatchResponse`. A field at its default 
 proto3. Pure functions, any thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

@@ -9,8 +9,6 @@ the history may therefore return events that are published later: the hub skips 
 watcher's `next_revision`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

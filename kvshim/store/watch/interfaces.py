@@ -3,8 +3,6 @@
 The hub can be tested on any store that implements them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import Protocol

@@ -6,8 +6,6 @@ a range takes O(log n), and a lookup O(log n) for each group that it finds.
 There are no locks: an index belongs to its creator (the hub's to the event loop).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from typing import Final, Generic, TypeAlias, TypeVar

@@ -5,8 +5,6 @@ catches up later. A control response (created, cancelled) is never refused, but 
 no further request while too many are queued. Belongs to the event loop; one consumer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

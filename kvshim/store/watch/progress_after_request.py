@@ -5,8 +5,6 @@ revision at another member meanwhile, only a notification ends that read's wait.
 the watchers and the moment; their streams decide what is safe to send.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final

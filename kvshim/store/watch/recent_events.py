@@ -5,8 +5,6 @@ watcher that catches up under a steady load is always one batch behind its last 
 rest from here, on the loop in one step, without another read of the history.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ stream releases its events before the next one encodes its own. Otherwise all cl
 the last one.
 """
 
-from __future__ import annotations
-
 import time
 
 from kvshim.base.rpc import BidiCall

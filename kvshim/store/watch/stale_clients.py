@@ -4,8 +4,6 @@ On an idle store, a client that has listed again starts at the same revision as 
 client is told only once for each range.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from kvshim.store.watch.watcher import WatchSpec

@@ -5,8 +5,6 @@ requests, `outbox.next` and `sent` for writing; `failure` ends it. The rules for
 progress are those of etcd 3.7, which has no early progress.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import OrderedDict

@@ -9,8 +9,6 @@ All fields belong to the event loop. A reader thread may read those that never c
 `excluded` and `prev_kv`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum, auto
 

@@ -1,7 +1,5 @@
 """Ballots in a folder, on shares that lack features, hang or are unmounted."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Which mounts and endpoints count as served by this machine."""
 
-from __future__ import annotations
-
 import os
 import socket
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Ballots on S3 servers that differ, fail or fall silent."""
 
-from __future__ import annotations
-
 import threading
 from dataclasses import replace
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """URLs and paths that name a place."""
 
-from __future__ import annotations
-
 import builtins
 from pathlib import Path
 

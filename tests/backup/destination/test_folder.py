@@ -1,7 +1,5 @@
 """The folder as a place for backups, and its errors."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Every kind of destination lists a range of names completely and in order."""
 
-from __future__ import annotations
-
 import os
 import zlib
 from pathlib import Path

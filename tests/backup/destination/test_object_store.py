@@ -1,7 +1,5 @@
 """Error messages and environment settings of object stores."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

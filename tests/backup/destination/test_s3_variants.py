@@ -1,7 +1,5 @@
 """S3 servers that differ: Object Lock, no bulk delete, no ranges, refused deletes, silence."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """The catalog reads a place from file names: gaps, duplicates and unfinished copies included."""
 
-from __future__ import annotations
-
 from kvshim.backup.layout.catalog import clusters, timeline, timeline_names, with_changes
 from kvshim.backup.layout.names import (
     MANIFEST,

@@ -1,7 +1,5 @@
 """The file format of changes round-trips, and damage is detected."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Key files, passphrases and encryption of backups."""
 
-from __future__ import annotations
-
 import io
 import random
 from pathlib import Path

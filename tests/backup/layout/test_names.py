@@ -1,7 +1,5 @@
 """Names of backup files round-trip, sort by entry, and differ from foreign files."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

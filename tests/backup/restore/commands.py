@@ -1,7 +1,5 @@
 """Runs `kvshim restore` in this process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvshim.cli.data import restore

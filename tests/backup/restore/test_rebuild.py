@@ -1,7 +1,5 @@
 """Stores made from a copy and the changes after it, and the detection of damage."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

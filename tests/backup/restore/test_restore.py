@@ -1,7 +1,5 @@
 """`kvshim restore` restores each moment as a whole member of a new cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

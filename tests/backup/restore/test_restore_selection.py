@@ -1,7 +1,5 @@
 """Which cluster and which entry a restore takes, and when it refuses to choose."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Three commands restore a lost cluster: real processes on three loopback addresses."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Destinations and jobs for the tests of uploading and pruning."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A verified full backup syncs no local file, hashes no row twice, and still finds damage."""
 
-from __future__ import annotations
-
 import hashlib
 import time
 from collections.abc import Iterator

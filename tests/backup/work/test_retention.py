@@ -1,7 +1,5 @@
 """Retention deletes only what a verified backup of the same history supersedes."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """A store is rebuilt only from backups that its log continues, and then lacks no write."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import closing

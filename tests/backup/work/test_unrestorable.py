@@ -1,7 +1,5 @@
 """Backups that do not hold what is asked for are neither restored nor reported as verified."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from pathlib import Path

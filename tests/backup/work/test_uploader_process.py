@@ -1,7 +1,5 @@
 """The process that sends copies, and how its end is noticed."""
 
-from __future__ import annotations
-
 import sys
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """The members that are wrong when answers differ."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.cluster.integrity.majority import (

@@ -1,7 +1,5 @@
 """When the cluster can do without a member's store."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """The member that `kvshim repair --member` selects: exactly one, or no store is replaced."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any, cast

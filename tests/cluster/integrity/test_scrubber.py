@@ -1,7 +1,5 @@
 """The scrubber: the rhythm of its passes, and the damage that it finds."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

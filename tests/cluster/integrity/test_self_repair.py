@@ -1,7 +1,5 @@
 """When a member replaces its store by itself, and which alarms are cleared without an operator."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from unittest.mock import AsyncMock, MagicMock, Mock

@@ -1,7 +1,5 @@
 """Whose hashes count in a comparison, and which differences raise an alarm."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

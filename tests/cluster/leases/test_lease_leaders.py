@@ -1,7 +1,5 @@
 """Leases across changes of leader: none expires early, and every member can renew them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Deadlines of leases: no lease expires early or never, and the heaps stay small."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The leader's own pauses end no lease, and do not keep an abandoned one for ever."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

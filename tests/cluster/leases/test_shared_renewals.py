@@ -1,7 +1,5 @@
 """Renewals share confirmations, calls and commands, and a stream answers them in order."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from types import SimpleNamespace

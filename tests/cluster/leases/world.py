@@ -1,7 +1,5 @@
 """Members with lessors, joined without a network."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Made-up members and their roles."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 

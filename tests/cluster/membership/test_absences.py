@@ -1,7 +1,5 @@
 """The roles that a leader gives over time, while members crash, reboot and are replaced."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from unittest.mock import AsyncMock, Mock
 

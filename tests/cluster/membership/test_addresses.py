@@ -1,7 +1,5 @@
 """The peer addresses that a member announces, and those that it tries, dials and lists."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from contextlib import asynccontextmanager

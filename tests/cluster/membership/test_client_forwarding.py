@@ -1,7 +1,5 @@
 """Forwarded clients leave a member that hangs, and return once their own member serves."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress

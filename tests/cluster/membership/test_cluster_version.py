@@ -1,7 +1,5 @@
 """New kinds of command wait for the cluster's version, which the leader raises."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any, cast

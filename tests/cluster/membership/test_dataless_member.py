@@ -1,7 +1,5 @@
 """A member without data: which members it asks, and when others serve its clients."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

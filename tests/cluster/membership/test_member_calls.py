@@ -1,7 +1,5 @@
 """The calls between members: their bytes, and what is refused."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The checks before a change of members is proposed, and what a learner serves."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The log lines about connections between members."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from kvshim.cluster.membership.peer_events import PeerEvents

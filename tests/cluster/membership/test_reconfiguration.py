@@ -3,8 +3,6 @@
 The answers to clients are those of etcd 3.7.3 in the same situation.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.base.errors import MemberRefused, NotEnoughStarted, Unhealthy

@@ -1,7 +1,5 @@
 """Roles of joined members: an odd number of voters, replacements, and failure domains."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections import Counter

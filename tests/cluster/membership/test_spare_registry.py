@@ -1,7 +1,5 @@
 """A spare counts as reached if it asks, and answers a call itself."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Timeouts that depend on the flags about elections."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The status that a member gives of its cluster: its own trials, and the leader's view."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

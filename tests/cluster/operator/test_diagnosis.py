@@ -1,7 +1,5 @@
 """The diagnosis of clusters in many states."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Log lines about leaders: `quorum lost` is for alerts, so a handover does not cause it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The operator's changes: refused at once if they cannot succeed, and with the cause."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.admin.calls import (

@@ -1,7 +1,5 @@
 """`kvshim status`: certificates, backups, and a node that runs an older program."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

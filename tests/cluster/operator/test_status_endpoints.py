@@ -1,7 +1,5 @@
 """`kvshim status --endpoints`: the status that it derives from the answers of servers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The view of the leader: callbacks for a missing leader, and tasks that wait for one."""
 
-from __future__ import annotations
-
 import asyncio
 
 from kvshim.cluster.proposals.leadership import Leadership

@@ -1,7 +1,5 @@
 """A proposal gets the outcome of its command, or an error that matches what is known."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Snapshots for clients: their number is limited, and a full disk or a stalled client ends them."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

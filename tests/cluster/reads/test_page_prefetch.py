@@ -1,7 +1,5 @@
 """A prefetched page equals the one that a direct read would return."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

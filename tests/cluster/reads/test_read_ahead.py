@@ -1,7 +1,5 @@
 """Read-ahead returns pieces in order, and stops while the client is slow."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

@@ -1,7 +1,5 @@
 """Reads wait for a leader, share read index requests, and are stale only if the operator allows."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import queue

@@ -1,7 +1,5 @@
 """Short ranges need no reader thread, and do not block the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

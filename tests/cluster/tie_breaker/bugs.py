@@ -1,7 +1,5 @@
 """Planted bugs: each removes one rule about when to claim, renew or delete a ballot."""
 
-from __future__ import annotations
-
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.tie_breaker_messages import BallotState
 from kvshim.cluster.tie_breaker import claimant, renewal

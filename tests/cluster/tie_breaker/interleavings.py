@@ -4,8 +4,6 @@ A voter may start over at any step. Any request may get no reply; such a write m
 later time, any number of times, or never.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from enum import Flag, auto

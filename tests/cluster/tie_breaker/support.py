@@ -3,8 +3,6 @@
 The rest of a node, the network and the destination are stand-ins.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, nullcontext, suppress

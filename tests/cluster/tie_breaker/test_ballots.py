@@ -1,7 +1,5 @@
 """At most one voter wins a ballot, and each step at the destination is needed for that."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

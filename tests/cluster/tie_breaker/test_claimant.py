@@ -1,7 +1,5 @@
 """When a voter claims the ballots, and when it must not. All times are virtual."""
 
-from __future__ import annotations
-
 from asyncio import sleep
 from copy import deepcopy
 

@@ -1,7 +1,5 @@
 """A pair's first node returns on an image from when it was the only voter. Times are virtual."""
 
-from __future__ import annotations
-
 from asyncio import sleep
 from unittest.mock import AsyncMock
 

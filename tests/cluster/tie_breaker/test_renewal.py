@@ -1,7 +1,5 @@
 """When the leader opens, closes and deletes ballots. All times are virtual."""
 
-from __future__ import annotations
-
 from asyncio import gather, sleep
 from copy import deepcopy
 from random import Random

@@ -1,7 +1,5 @@
 """Automatic compaction: what it keeps, and when it runs, as in etcd."""
 
-from __future__ import annotations
-
 import asyncio
 
 from kvshim.base.errors import ClusterHasNoLeader

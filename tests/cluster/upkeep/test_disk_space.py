@@ -1,7 +1,5 @@
 """Free space on the disk: one warning for the operator, and a reserve to start again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvshim.cluster.upkeep.disk_space import CRITICAL_BYTES, NEARLY_FULL_BYTES, DiskSpace

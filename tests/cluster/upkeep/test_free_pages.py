@@ -1,7 +1,5 @@
 """Free pages stay in the file while the next cycles need them, and the disk does not."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

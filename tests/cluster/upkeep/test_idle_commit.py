@@ -1,7 +1,5 @@
 """The transaction that short batches leave open is committed soon, also without a read."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Physical compaction: a request waits until the rows of all earlier compactions are removed."""
 
-from __future__ import annotations
-
 import asyncio
 
 from kvshim.base.types import Revision

@@ -1,7 +1,5 @@
 """The quota: which commands it refuses, and when its alarm is raised and cleared."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Kubernetes objects for the tests of undoing."""
 
-from __future__ import annotations
-
 from kvshim.inspection.kubernetes.keys import Name, make_key
 from kvshim.inspection.kubernetes.values import Decoder, Secrets
 from tests.inspection.kubernetes.stored import as_json

@@ -1,7 +1,5 @@
 """Opens, fills and damages a front end's cache."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvshim.base.errors import StartupError

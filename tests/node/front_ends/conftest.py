@@ -1,7 +1,5 @@
 """Front ends as processes, on a PostgreSQL that each test has for itself."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

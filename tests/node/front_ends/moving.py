@@ -1,7 +1,5 @@
 """Runs `kvshim move` under load, and holds it at a chosen step."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import threading
@@ -59,7 +57,7 @@ class Watcher(threading.Thread):
                         for event in response.events:
                             self.seen.append((event.kv.mod_revision, event.kv.key))
                             following = event.kv.mod_revision + 1
-            except (grpc.RpcError, AssertionError):
+            except grpc.RpcError, AssertionError:
                 time.sleep(0.05)
 
     def end(self) -> None:

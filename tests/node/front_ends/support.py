@@ -1,7 +1,5 @@
 """Writes to front ends, and reads what they report."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

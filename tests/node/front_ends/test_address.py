@@ -1,7 +1,5 @@
 """The peer URL of a front end, with and without flags."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.node.front_ends.postgres_log import with_peer_address

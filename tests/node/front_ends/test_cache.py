@@ -1,7 +1,5 @@
 """A front end's cache: it is kept or rebuilt, and a member's data is left alone."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path

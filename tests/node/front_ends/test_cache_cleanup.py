@@ -1,7 +1,5 @@
 """What a front end deletes from its data directory at a start, and what it must keep."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Early progress on front ends."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from tests.node.front_ends.conftest import Start

@@ -1,7 +1,5 @@
 """The disk of the writer's cache is frozen, and the other front ends continue."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Iterator

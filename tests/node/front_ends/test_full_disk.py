@@ -1,7 +1,5 @@
 """The disk of one front end is full: it ends and says so, and the others go on."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

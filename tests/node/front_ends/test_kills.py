@@ -1,7 +1,5 @@
 """Writers are killed and PostgreSQL crashes while clients write: nothing acknowledged is lost."""
 
-from __future__ import annotations
-
 import random
 import signal
 import time

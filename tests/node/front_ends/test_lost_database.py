@@ -1,7 +1,5 @@
 """The procedures of docs/front-ends.md#failover-and-restore, on the real program."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

@@ -1,7 +1,5 @@
 """The members of a cluster of front ends, which the database lists."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import cast
 

@@ -1,7 +1,5 @@
 """`kvshim move`: a cluster's log goes to PostgreSQL while clients write and watch."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

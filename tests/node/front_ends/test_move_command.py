@@ -1,7 +1,5 @@
 """When `kvshim move` makes another attempt, and that it ends, on a scripted cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """One run of `kvshim move` survives changes of leader. Locks in PostgreSQL hold it at each step."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

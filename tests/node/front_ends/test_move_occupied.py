@@ -1,7 +1,5 @@
 """`kvshim move` never replaces another log, and the cluster keeps its own then."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvshim.node.front_ends.moved_log import recorded_move

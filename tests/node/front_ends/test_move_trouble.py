@@ -1,7 +1,5 @@
 """`kvshim move` where something goes wrong, or where more is to move than three members."""
 
-from __future__ import annotations
-
 import signal
 from collections import Counter
 from collections.abc import Iterator

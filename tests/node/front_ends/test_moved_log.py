@@ -1,7 +1,5 @@
 """A member whose log has moved starts as a front end, with its old flags."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

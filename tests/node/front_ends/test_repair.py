@@ -1,7 +1,5 @@
 """`kvshim repair` at a front end discards its cache, which the next start rebuilds from the log."""
 
-from __future__ import annotations
-
 import os
 from types import SimpleNamespace
 from unittest.mock import Mock

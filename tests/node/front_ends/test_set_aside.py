@@ -1,7 +1,5 @@
 """A cache with writes that the log has lost is copied before it is replaced, within a bound."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import closing

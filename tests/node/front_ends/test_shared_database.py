@@ -1,7 +1,5 @@
 """Clusters with a schema each in one database, and a URL with a password from a file."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What status and refusals say of a front end's own credentials and files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

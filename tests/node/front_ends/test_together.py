@@ -1,7 +1,5 @@
 """Several front ends are one cluster to clients, and any of them may stop."""
 
-from __future__ import annotations
-
 import subprocess
 
 from kvshim.node.front_ends.members import REFUSAL

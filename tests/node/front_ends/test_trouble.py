@@ -1,7 +1,5 @@
 """PostgreSQL is unreachable, or has lost writes: clients wait, and revisions never go back."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """A front end whose writes cannot succeed is not ready, and says why."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,7 +1,5 @@
 """Front ends of a release and of this version serve one log during a rolling upgrade."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 from pathlib import Path
 

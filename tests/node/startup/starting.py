@@ -1,7 +1,5 @@
 """Prepares data directories, and starts on them."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A data directory on exFAT, which has no sockets, links, modes or owners, and ignores case."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import shutil

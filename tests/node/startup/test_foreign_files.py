@@ -1,7 +1,5 @@
 """Files that are not kvshim's outlive every command unchanged; one in its way is refused."""
 
-from __future__ import annotations
-
 import json
 import os
 import pwd

@@ -1,7 +1,5 @@
 """The ids of a new cluster: etcd's if flags name the members, else random ones."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from unittest.mock import AsyncMock

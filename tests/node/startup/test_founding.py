@@ -1,7 +1,5 @@
 """First members ask all others before they begin. All run in one process, on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

@@ -3,8 +3,6 @@
 Real power cuts (`tests/system/real_cuts`) hit such moments by chance. This visits each of them.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Awaitable, Callable, Iterator, Mapping

@@ -4,8 +4,6 @@ A start deletes a store only if the member or its cluster has that data in a lat
 begins an empty cluster where there was data. A refusal changes no file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from dataclasses import replace

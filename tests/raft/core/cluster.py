@@ -21,8 +21,6 @@ status [N...] | log N... | pending
 quiet COMMAND                 run a command without output
 """
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import math

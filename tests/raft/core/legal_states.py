@@ -1,7 +1,5 @@
 """Checks a member against the table of legal states at the top of `raft/core/replica.py`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raft.core import Role

@@ -1,7 +1,5 @@
 """A durable log in memory, to which Readies are written."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raft.core import Compacted, Entry

@@ -1,7 +1,5 @@
 """The text format of messages, Readies and states in the golden scripts."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Iterator
 

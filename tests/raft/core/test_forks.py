@@ -1,7 +1,5 @@
 """A member whose leader lacks committed entries keeps its own, also after a restart."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

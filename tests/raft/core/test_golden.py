@@ -4,8 +4,6 @@
 followed by its output, up to an empty line. Lines with "#" are comments.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

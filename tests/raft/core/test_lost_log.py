@@ -1,7 +1,5 @@
 """A member notices that its log has lost entries."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft.core.messages import AppendResponse

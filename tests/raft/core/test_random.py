@@ -3,8 +3,6 @@
 Logs diverge here far more often than in `tests/system/sim`, and some entries exceed a probe.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Which follower a leader asks to confirm its reads, if follower 3 is far away."""
 
-from __future__ import annotations
-
 from tests.raft.core.cluster import Cluster
 
 

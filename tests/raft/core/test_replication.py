@@ -1,7 +1,5 @@
 """Replication in scenarios that are too long for a golden script."""
 
-from __future__ import annotations
-
 from raft.core import Role
 from raft.core.messages import AppendRequest
 from raft.core.replication import PROBE_BYTES_MAX

@@ -1,7 +1,5 @@
 """A member that starts on an old copy of its disk (ADR 0028)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A transfer of leadership that waits for a change of members, and is given up."""
 
-from __future__ import annotations
-
 from raft.core import Role
 from tests.raft.core.cluster import Cluster
 

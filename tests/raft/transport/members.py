@@ -1,7 +1,5 @@
 """Helpers: transports on loopback, a recording receiver, and a proxy that can cut connections."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import ssl

@@ -1,7 +1,5 @@
 """Announced addresses: sent in the hello, and verified before they are used."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

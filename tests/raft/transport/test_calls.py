@@ -1,7 +1,5 @@
 """Calls: to members and addresses, refusals, timeouts, and limits for strangers."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

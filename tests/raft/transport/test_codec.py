@@ -1,7 +1,5 @@
 """Encoding and decoding of every message, however the stream is cut."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import get_args
 

@@ -1,7 +1,5 @@
 """A large snapshot continues after its receiver has restarted."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Messages between members over real sockets: order, reported loss, and refused peers."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A member that was recovered into a new cluster reports that to the members of the old one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A removed member learns of its removal, and only from a member of its own cluster."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Host names of members: lookups are shared and block neither the event loop nor the process."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

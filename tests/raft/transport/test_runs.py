@@ -1,7 +1,5 @@
 """Two processes of one member, on copies of one directory: the others talk with one of them."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Snapshots between members: complete, resumed, damaged, refused, and beside heartbeats."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

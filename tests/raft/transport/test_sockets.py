@@ -1,7 +1,5 @@
 """Listening sockets: their addresses, keepalive, and accepting connections."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Mutual TLS with a test CA: members pass, others' certificates and none do not."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A member that answers is never taken for silent."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import time

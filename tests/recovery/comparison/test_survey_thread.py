@@ -1,7 +1,5 @@
 """The search for the newest data leaves no thread that could outlive the interpreter."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

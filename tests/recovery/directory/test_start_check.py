@@ -4,8 +4,6 @@ Each start has all data, or is refused with one sentence that says how to go on.
 no file.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import sqlite3

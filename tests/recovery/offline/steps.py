@@ -1,7 +1,5 @@
 """The steps of `kvshim recover`, for tests that interrupt it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """No revision repeats in any sequence of the ways of going back: real stores, simulated clock."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 import shutil

@@ -1,7 +1,5 @@
 """A new data directory is complete or absent, and existing files are never touched."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What survives when old data begins a new cluster, for each command and each piece of state."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from contextlib import closing

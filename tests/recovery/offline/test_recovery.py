@@ -3,8 +3,6 @@
 A crash at any step leaves the old cluster's data, or a state that the same command finishes.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

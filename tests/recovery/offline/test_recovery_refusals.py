@@ -1,7 +1,5 @@
 """`kvshim recover` refuses data that it cannot make a whole cluster of, and changes none of it."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Copies a store, and repairs a stopped member with that copy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path

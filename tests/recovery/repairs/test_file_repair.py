@@ -1,7 +1,5 @@
 """Damaged notes and certificates are rebuilt at a start, and still protect what they did."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import ssl

@@ -1,7 +1,5 @@
 """When a start rebuilds a store from its own rows, and power cuts meanwhile."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

@@ -1,7 +1,5 @@
 """A start with a log that is older than the member's other files (ADR 0028)."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Which stores a start may replace, which copies it takes, and power cuts meanwhile."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Takes locks, and waits for their queues."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from kvshim.pb.etcd import lock_pb2

@@ -1,7 +1,5 @@
 """A response header has protobuf's encoding."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """Calls that require a leader fail at once without one; others wait."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from typing import Any, cast
 

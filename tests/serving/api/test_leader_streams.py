@@ -1,7 +1,5 @@
 """Streams that require a leader end without one, whatever they wait for; the others continue."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import cast

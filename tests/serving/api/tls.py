@@ -1,7 +1,5 @@
 """A datastore that requires certificates, and its client."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import grpc

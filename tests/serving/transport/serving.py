@@ -42,7 +42,7 @@ class LogBook:
     def error(self, event: object, **fields: Any) -> None:
         self._add("error", event, fields)
 
-    def bind(self, **_fields: Any) -> "LogBook":
+    def bind(self, **_fields: Any) -> LogBook:
         return self
 
 
@@ -92,7 +92,7 @@ class Handlers:
                 await asyncio.sleep(60)
             if request.key == b"compacted":
                 raise RevisionCompacted
-        except (asyncio.CancelledError, GeneratorExit):
+        except asyncio.CancelledError, GeneratorExit:
             self.cancelled.append("stream")
             raise
 

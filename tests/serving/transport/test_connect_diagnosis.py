@@ -1,7 +1,5 @@
 """The reasons why a server cannot be reached, in plain sentences."""
 
-from __future__ import annotations
-
 import socketserver
 import threading
 from collections.abc import Callable, Iterator

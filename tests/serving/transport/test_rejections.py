@@ -1,7 +1,5 @@
 """Refused clients in the log: address and reason, and no flood of lines."""
 
-from __future__ import annotations
-
 from kvshim.logs import LogEvent
 from kvshim.serving.transport.rejections import LINES_MAX, PERIOD_SECONDS, Rejections
 from tests.serving.transport.serving import LogBook

@@ -1,7 +1,5 @@
 """A port with an http and an https URL: silent, leaving and malformed clients delay no others."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -244,5 +244,5 @@ def tls12_cipher(port: int, cipher: str) -> str | None:
             with context.wrap_socket(plain) as secure:
                 chosen = secure.cipher()
                 return chosen[0] if chosen else None
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return None

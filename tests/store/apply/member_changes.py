@@ -1,7 +1,5 @@
 """Changes of the membership, applied without a store."""
 
-from __future__ import annotations
-
 from kvshim.pb.kvshim.member_pb2 import Member, MemberChange
 from kvshim.store.apply.members import apply_change
 from raft.types import ConfChange, MemberId

@@ -1,7 +1,5 @@
 """State machines on directories, fed with one history of commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

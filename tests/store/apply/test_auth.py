@@ -1,7 +1,5 @@
 """Users as replicated state: log order, snapshots, restarts, and permissions of commands."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Which entry last changed the ballots."""
 
-from __future__ import annotations
-
 from kvshim.pb.kvshim.member_pb2 import Member, TieBreakerRequest
 from kvshim.store.apply import members
 from raft.types import ChangeKind, ConfChange

@@ -1,7 +1,5 @@
 """The parser for the log's commands agrees with protobuf, so that members of all versions agree."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Each target of a transaction's comparison, with each operator, around the key's own value."""
 
-from __future__ import annotations
-
 import operator
 from itertools import product
 from pathlib import Path

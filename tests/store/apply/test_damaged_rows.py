@@ -1,7 +1,5 @@
 """One column of one row is damaged: no read returns it, and no command's effect depends on it."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """All members refuse an entry that none can decode. A failure in one member stops only that one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """After entries were lost, clients get no revision that is older than one they have read."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from kvshim.base.errors import RevisionCompacted

@@ -4,8 +4,6 @@ It uses the members of `test_store_replacement`: real cores, logs and stores; on
 function call.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress

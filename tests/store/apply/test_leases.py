@@ -1,7 +1,5 @@
 """A leader's decisions about leases are valid only in its own term, alike on every member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

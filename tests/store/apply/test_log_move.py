@@ -1,7 +1,5 @@
 """While the log moves nothing else changes the store, and the steps keep their order."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Short batches are applied on the log's own thread, in order with all others."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The apply thread runs the store's upkeep, and misses no wake-up."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import nullcontext
 

@@ -1,7 +1,5 @@
 """The time of the largest transactions is proportional to their operations."""
 
-from __future__ import annotations
-
 import time
 from itertools import count
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Responses are bounded in size, and are not created when no client waits for them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

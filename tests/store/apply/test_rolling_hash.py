@@ -1,7 +1,5 @@
 """The rolling hash is equal on equal members, whatever their batches and starting points."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Short batches share a transaction of the store, whichever thread applies them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Snapshots are installed while a node serves: watches neither miss, repeat nor reorder events."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Snapshots of the store are complete, or refused, and are installed without losing a byte."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

@@ -3,8 +3,6 @@
 Cores, logs and stores on disk are real; only the network is a function call on the loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The cluster's version in the replicated state: raised, in snapshots, refused if newer."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Members with real logs and stores in one process."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Helpers for the tests of the backend."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

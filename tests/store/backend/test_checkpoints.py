@@ -1,7 +1,5 @@
 """Checkpoints bound the WAL whatever readers do, and determine the durable index."""
 
-from __future__ import annotations
-
 import threading
 import time
 from dataclasses import replace

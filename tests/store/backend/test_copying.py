@@ -1,7 +1,5 @@
 """A copy of the store leaves out free pages, hides no damage, and does not fill the disk."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

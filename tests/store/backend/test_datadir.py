@@ -1,7 +1,5 @@
 """The data directory is created privately, locked, and refused when it is another program's."""
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

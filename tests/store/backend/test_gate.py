@@ -1,7 +1,5 @@
 """While a checkpoint asks for a pause, new transactions wait at the gate and old ones end."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

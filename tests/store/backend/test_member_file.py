@@ -1,7 +1,5 @@
 """The member file is written completely or not at all, and keeps other versions' fields."""
 
-from __future__ import annotations
-
 import json
 import stat
 from dataclasses import replace

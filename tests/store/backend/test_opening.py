@@ -1,7 +1,5 @@
 """A file that is not a complete kv.db of a known format is refused and stays unchanged."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A sync of the store reaches its file, and stops no other thread."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

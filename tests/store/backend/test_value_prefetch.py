@@ -1,7 +1,5 @@
 """A cold list asks for the pages of a large value together."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

@@ -1,7 +1,5 @@
 """A kv.db is refused unless it belongs to the WAL beside it, after any crash and checkpoint."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 from pathlib import Path

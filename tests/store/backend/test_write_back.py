@@ -1,7 +1,5 @@
 """A checkpoint gives the disk a few pages at a time, so that the log's syncs pass between them."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import sys

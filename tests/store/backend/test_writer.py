@@ -1,7 +1,5 @@
 """Batches that share a transaction cost less to write, and no reader sees a difference."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator

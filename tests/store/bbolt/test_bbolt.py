@@ -1,7 +1,5 @@
 """The reader returns what the writer wrote, and trusts nothing in a damaged file."""
 
-from __future__ import annotations
-
 import struct
 from contextlib import suppress
 from io import BytesIO

@@ -1,7 +1,5 @@
 """A store, and the file that it is exported to."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterable
 from contextlib import closing

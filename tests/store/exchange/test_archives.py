@@ -1,7 +1,5 @@
 """`kvshim import` of compressed files imports the file inside."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import hashlib

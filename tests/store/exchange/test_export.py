@@ -1,7 +1,5 @@
 """An exported file has what a finished compaction leaves, whatever the progress of the real one."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

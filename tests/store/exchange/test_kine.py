@@ -1,7 +1,5 @@
 """`kvshim import` of kine's SQLite file takes every present key, or refuses the file."""
 
-from __future__ import annotations
-
 import gzip
 import itertools
 import os

@@ -3,8 +3,6 @@
 The tables are made by hand. conformance/kubernetes/test_story_7_moving.py has a real kine.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

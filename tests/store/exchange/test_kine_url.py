@@ -1,7 +1,5 @@
 """`kvshim import` takes the URL that K3s has, and never repeats its password."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A store that is exported and imported again is the same store, whatever its history."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

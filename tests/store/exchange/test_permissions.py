@@ -1,7 +1,5 @@
 """Commands that read a source say so when only root may read it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

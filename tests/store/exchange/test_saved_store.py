@@ -1,7 +1,5 @@
 """`kvshim import` of a kv-N.db takes all of the data and nothing of its cluster, or refuses it."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from contextlib import closing

@@ -4,8 +4,6 @@ It keeps every change in one list and answers each question by walking that list
 with the code under test but the messages and `KeyValue`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from kvshim.base.types import KeyValue

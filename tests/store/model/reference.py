@@ -5,8 +5,6 @@ returns etcd's error text. Headers have only a revision. The model shares nothin
 the messages.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

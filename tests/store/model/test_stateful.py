@@ -4,8 +4,6 @@ hypothesis generates thousands of sequences a run, and shortens one that fails. 
 repeat it.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -4,8 +4,6 @@ One command is one batch. Its events are published at once or, to be late, with 
 server drives an event loop of its own, since watches need one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The check that large stores get, for a store of any size."""
 
-from __future__ import annotations
-
 from kvshim.base.errors import StorageError
 from kvshim.store.backend.page_check import INTEGRITY_CHECK, check_pages_behind
 from kvshim.store.backend.session import carry_on

@@ -1,7 +1,5 @@
 """Random histories: the store answers like the plain model."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Buffered rows of a batch: the stored rows do not depend on how commands are batched."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """Chunks of a list have their pairs in key order, in whatever order they were written."""
 
-from __future__ import annotations
-
 import random
 
 import apsw

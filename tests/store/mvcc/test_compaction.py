@@ -1,7 +1,5 @@
 """Physical compaction runs in slices, resumes after a crash, and spares retained revisions."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import time

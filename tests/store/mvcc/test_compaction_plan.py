@@ -1,7 +1,5 @@
 """A large store compacts without a hash, and finds its dead versions through the index."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import closing

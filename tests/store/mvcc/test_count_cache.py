@@ -1,7 +1,5 @@
 """A list in pages counts the remaining keys once, and has the right number on every page."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.base.types import KeyRange, LeaseID, Revision

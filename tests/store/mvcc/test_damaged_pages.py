@@ -1,7 +1,5 @@
 """Damages a store page by page: the damage is found, and salvaged. `-s` prints the lists."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Edge cases of etcd's store that implementations often get wrong."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.base.errors import FutureRevision

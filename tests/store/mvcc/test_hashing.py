@@ -4,8 +4,6 @@
 on the way: (hash, compact revision, revision hashed), or the text of its error.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

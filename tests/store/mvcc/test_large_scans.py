@@ -1,7 +1,5 @@
 """Jobs over a store that exceeds the cache: what they read, and that they can be cancelled."""
 
-from __future__ import annotations
-
 import io
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Commands with very many changes are bounded in memory and never exceed their revision."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path

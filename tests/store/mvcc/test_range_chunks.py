@@ -1,7 +1,5 @@
 """RangeStream's chunks fit the buffers of Go's clients."""
 
-from __future__ import annotations
-
 from kvshim.base.types import LeaseID
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.api.range_stream import FIRST_CHUNK_ROWS, ChunkReader

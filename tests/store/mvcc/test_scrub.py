@@ -1,7 +1,5 @@
 """A scrub finds nothing in an intact store, and names every change made behind its back."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

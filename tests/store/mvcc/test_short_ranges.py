@@ -1,7 +1,5 @@
 """Ranges that the event loop reads itself are short, whatever a client asks for."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.base.errors import FutureRevision, RevisionCompacted

@@ -1,7 +1,5 @@
 """Long responses in slices have the same bytes, whatever happens to the store meanwhile."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The watch package on a fake store: a hub, the service and clients that clean up."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

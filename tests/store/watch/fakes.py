@@ -1,7 +1,5 @@
 """A store in memory with the history rules of the real one, and a client without a transport."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator, Mapping, Sequence

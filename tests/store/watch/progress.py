@@ -1,7 +1,5 @@
 """Watchers of pods, for the tests of early progress."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Early progress: the notification that follows a linearizable read of a watched prefix."""
 
-from __future__ import annotations
-
 import asyncio
 import tracemalloc
 from typing import cast

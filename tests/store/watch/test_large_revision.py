@@ -1,7 +1,5 @@
 """A revision with very many events is in memory only once on its way to a watcher."""
 
-from __future__ import annotations
-
 import tracemalloc
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Early progress: the notifications that follow a client's progress request."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 

@@ -5,8 +5,6 @@ random order against a model that knows every event. A failure names its seed, w
 choices. Reader threads add their own timing, so run a seed a few times.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import deque

@@ -1,7 +1,5 @@
 """The hub as in a node: commits on one thread, publishes on the loop, reads on other threads."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

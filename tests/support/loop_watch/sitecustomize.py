@@ -6,8 +6,6 @@ thread sleeps during a long turn, it waits for something: a lock, a disk, a name
 is written to the file that `LOOP_WATCH` names.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Gives members other addresses."""
 
-from __future__ import annotations
-
 from tests.support.ports import free_ports
 from tests.system.cluster.clients import put_when_serving
 from tests.system.cluster.member import Member

@@ -1,7 +1,5 @@
 """For tests of real nodes' backups: a steady writer, and the commands that read them."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """What tests check of a running cluster."""
 
-from __future__ import annotations
-
 import time
 
 from tests.system.cluster.clients import Traffic

@@ -6,8 +6,6 @@ revision that it received. Some gets read the prefix itself, and some watchers r
 Both cause early progress.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import threading

@@ -4,8 +4,6 @@
 them by process id, even after a failure. Called from the test's thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 from enum import Enum, auto

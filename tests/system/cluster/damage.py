@@ -1,7 +1,5 @@
 """Clusters whose members lose parts of their logs."""
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Machines that detect their addresses, each in a network namespace."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """A real voter and its standby, with different histories."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Iterator, Sequence

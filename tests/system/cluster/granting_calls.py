@@ -5,8 +5,6 @@ it, so a call that grants something must first confirm the list with a quorum. A
 row in one of the three tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ that ended before another one began comes before it), and with what was sent. It
 histories of single keys for a valid order, without trusting any revision.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -1,7 +1,5 @@
 """Nodes that join by `kvshim join`: real processes, each with its own ports. Test's thread."""
 
-from __future__ import annotations
-
 import subprocess
 from collections import Counter
 from collections.abc import Callable, Sequence

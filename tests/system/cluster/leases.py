@@ -3,8 +3,6 @@
 One thread renews all leases, at one member after another.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -7,8 +7,6 @@ meanwhile. `Links` owns a thread with an event loop, which owns every connection
 rules.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

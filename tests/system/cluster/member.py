@@ -4,8 +4,6 @@ A `Member` owns its process. Names and ports never change, so a restarted member
 Called from the test's thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Adds, promotes and removes members, and recovers a cluster."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable
 from pathlib import Path

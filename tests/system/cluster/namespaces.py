@@ -7,8 +7,6 @@ of ports, and cuts, delays and losses affect packets. Needs only iproute2, /dev/
 loopback.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os
@@ -55,7 +53,7 @@ def permitted() -> bool:
             os.close(_device()[0])
         finally:
             ip("netns", "delete", probe)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return False
     return True
 

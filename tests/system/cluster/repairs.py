@@ -1,7 +1,5 @@
 """Changes a member's store behind its back, and follows the repair."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Nodes that join by a token, and the member that serves their clients."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

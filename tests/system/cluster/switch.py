@@ -5,8 +5,6 @@ its device attached as a file descriptor, or sets the rules. Each is answered wh
 Packets that a rule drops are lost; the kernels at both ends retransmit, as on a wire.
 """
 
-from __future__ import annotations
-
 import heapq
 import json
 import os

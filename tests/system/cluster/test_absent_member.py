@@ -1,7 +1,5 @@
 """A member finds its cluster again, whoever joined, left or leads since it last ran (ADR 0054)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

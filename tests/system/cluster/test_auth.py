@@ -3,8 +3,6 @@
 The tests also run on etcd, by `--datastore=etcd`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import grpc

@@ -1,7 +1,5 @@
 """A member that does not have the users yet lets nobody read or change what they protect."""
 
-from __future__ import annotations
-
 import time
 import urllib.error
 import urllib.request

@@ -1,7 +1,5 @@
 """Real nodes and commands: which cluster a restore takes, and what deletes backups."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from pathlib import Path

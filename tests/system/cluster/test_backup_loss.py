@@ -1,7 +1,5 @@
 """What the backups lack when members stop or die: nothing, and at most ten seconds."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import threading

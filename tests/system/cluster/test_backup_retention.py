@@ -1,7 +1,5 @@
 """Running members publish their retention flags, also those without --backup-to."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Backups through a rolling upgrade from the real 0.2.0, and the way back."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

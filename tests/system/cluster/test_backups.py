@@ -1,7 +1,5 @@
 """Backups continue when the member that sends them dies, and outlive the cluster."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from pathlib import Path

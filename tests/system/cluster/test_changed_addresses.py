@@ -1,7 +1,5 @@
 """Members that restart at other addresses are found and listed, while clients write."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 The cluster's own CA signs every certificate here.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import socket

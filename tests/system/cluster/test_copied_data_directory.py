@@ -1,7 +1,5 @@
 """A copied data directory runs on a second machine: all members report it, and one copy goes on."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

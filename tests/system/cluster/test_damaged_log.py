@@ -1,7 +1,5 @@
 """Real members whose logs end in a torn write, or are damaged, after a crash."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

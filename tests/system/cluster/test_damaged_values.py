@@ -1,7 +1,5 @@
 """A running node neither serves nor keeps a damaged value."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing, suppress

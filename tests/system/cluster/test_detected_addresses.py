@@ -1,7 +1,5 @@
 """Machines whose address changes, as by DHCP, each in a network namespace (ADR 0054)."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

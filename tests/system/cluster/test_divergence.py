@@ -1,7 +1,5 @@
 """Members with different data are found, named and repaired, and no data is lost."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 

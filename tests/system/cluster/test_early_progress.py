@@ -1,7 +1,5 @@
 """Early progress on members that do not lead, and under load."""
 
-from __future__ import annotations
-
 from tests.support.early_progress import require_early_progress, require_progress_after_request
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import Traffic, client

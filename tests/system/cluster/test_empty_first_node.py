@@ -1,7 +1,5 @@
 """The node that began a cluster is started on an empty disk, and its flags begin another one."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A real voter gets an old image of its disk. Its standby keeps the lost writes safe."""
 
-from __future__ import annotations
-
 import dataclasses
 import shutil
 import time

@@ -1,7 +1,5 @@
 """The disk of one member fills up. The member reports it and stops, and the others go on."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Requests that went to a leader which is gone succeed under the next one, and only once."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A removed member gets no secret, certificate or lease, also from a member that still lists it."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 

@@ -1,7 +1,5 @@
 """Nodes that join by one command: three real processes, with automatic certificates and roles."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """One stream renews many leases although the members are far apart, also between versions."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What scripts and people read: etcd's lines in the log, and names that hold any character."""
 
-from __future__ import annotations
-
 import re
 import shutil
 

@@ -1,7 +1,5 @@
 """Machines come and go in one step: real processes, and the printed commands."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import time

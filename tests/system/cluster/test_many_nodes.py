@@ -3,8 +3,6 @@
 `KVSHIM_MANY` is the number of nodes, nine by default. `make many` runs thirty.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Real nodes lose data. Their advice is run to the letter, and the surviving writes are counted."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import time

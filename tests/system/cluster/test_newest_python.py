@@ -1,7 +1,5 @@
 """A smoke test on the newest Python. `make test-all` runs whole suites on each one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

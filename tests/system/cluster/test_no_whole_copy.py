@@ -1,7 +1,5 @@
 """Every member's store is damaged. The advice loses nothing that one of them still holds."""
 
-from __future__ import annotations
-
 import re
 from contextlib import ExitStack
 from types import SimpleNamespace

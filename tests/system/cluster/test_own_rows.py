@@ -1,7 +1,5 @@
 """One node without backups rebuilds its store if that loses no key, and otherwise keeps running."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """A cluster that stands still for longer than a lease's TTL ends only leases that nobody renews."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

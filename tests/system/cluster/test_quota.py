@@ -1,7 +1,5 @@
 """The quota of a member that has no writing clients."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import grpc

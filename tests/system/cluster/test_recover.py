@@ -4,8 +4,6 @@ The clusters are real processes, formed by flags and by `kvshim join`.
 tests/recovery/offline/test_recovery.py covers recoveries that are interrupted.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

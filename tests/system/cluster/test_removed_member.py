@@ -1,7 +1,5 @@
 """A removed member says so, ends, and never starts again, while the others go on."""
 
-from __future__ import annotations
-
 import re
 
 from kvshim.logs import LogEvent

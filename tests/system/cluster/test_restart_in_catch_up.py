@@ -1,7 +1,5 @@
 """A member that is ended while it checks a large snapshot does not need another one."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.logs import LogEvent

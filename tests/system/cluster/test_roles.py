@@ -1,7 +1,5 @@
 """Roles in a cluster formed by joining: real processes, one of which is lost for good."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

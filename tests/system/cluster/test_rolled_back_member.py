@@ -1,7 +1,5 @@
 """Real members that start on an old image of their disk (ADR 0028)."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

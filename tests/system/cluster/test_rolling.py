@@ -1,7 +1,5 @@
 """Rolling upgrades and reboots, one member at a time, hardly disturb clients."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

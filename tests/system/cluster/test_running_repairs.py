@@ -1,7 +1,5 @@
 """A running member reports damage of its store, and repairs it if no write is lost."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

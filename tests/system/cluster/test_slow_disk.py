@@ -1,7 +1,5 @@
 """Members on disks as slow as an SD card work as others do, only slower."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

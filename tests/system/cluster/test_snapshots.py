@@ -1,7 +1,5 @@
 """Every member gives a snapshot of its own store, and all hold the same at one revision."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from pathlib import Path

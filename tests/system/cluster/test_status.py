@@ -1,7 +1,5 @@
 """`kvshim status` on real clusters agrees with what clients find."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`kvshim status` on one node: quota, --watch, --endpoints and permissions."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """`kvshim status` shows what is wrong on other members, for as long as it is wrong."""
 
-from __future__ import annotations
-
 import resource
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Under full load, the first leader stays the leader, in the same term."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.system.cluster.checks import STEADY_SECONDS_MIN, check_steady_leader

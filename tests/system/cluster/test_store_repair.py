@@ -1,7 +1,5 @@
 """Real members that start with an intact log and an unusable store."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Damage that no read has met is found by the member that has it, and is never copied."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Members of several versions in one cluster: waiting commands, the cluster's version, refusals."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A member that cannot repair its store leaves the work to the others, and does not stop them."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Without a quorum, streams that require a leader end, and reads may be stale if configured."""
 
-from __future__ import annotations
-
 import json
 import queue
 import threading

@@ -1,7 +1,5 @@
 """Clusters on thin links, for their tests and for `bench.thin_links`."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs members on earlier versions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 Any thread may record. `check` runs while nobody writes.
 """
 
-from __future__ import annotations
-
 import threading
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Helpers that start kvshim in ways that must fail, and check the failure."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Sequence

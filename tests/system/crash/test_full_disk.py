@@ -1,7 +1,5 @@
 """A sole node on a disk that fills up refuses writes in time, and accepts them again with space."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

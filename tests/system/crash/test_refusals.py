@@ -1,7 +1,5 @@
 """kvshim refuses what it may not or cannot use: one sentence, a non-zero exit, untouched data."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

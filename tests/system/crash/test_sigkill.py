@@ -4,8 +4,6 @@ The page cache survives SIGKILL, so these tests are about the order of append, a
 about recovery. `tests/system/powercut` shows what fsync is for.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from pathlib import Path

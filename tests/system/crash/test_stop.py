@@ -1,7 +1,5 @@
 """A node ends by SIGTERM with all work done, or on a full disk without losing writes."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

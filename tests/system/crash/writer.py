@@ -1,7 +1,5 @@
 """A client that writes until its node is gone."""
 
-from __future__ import annotations
-
 import random
 import threading
 

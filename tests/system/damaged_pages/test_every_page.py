@@ -63,7 +63,7 @@ def run_cases(original: Original, directory: Path, cases: list[Case]) -> None:
     def run(number: int, case: Case) -> None:
         try:
             outcomes[number] = run_case(original, directory / str(number), case)
-        except (Exception, pytest.fail.Exception):
+        except Exception, pytest.fail.Exception:
             failures.append(f"{case}, in {directory}/{number}: {traceback.format_exc()}")
         print(f"{number:3} {case} {outcomes.get(number) or failures[-1]}", flush=True)
 

@@ -31,8 +31,6 @@ with its own:
   has served.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 

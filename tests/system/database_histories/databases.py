@@ -1,7 +1,5 @@
 """The PostgreSQL servers of a history, and what an administrator does with them."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import signal

@@ -3,8 +3,6 @@
 Each client has a thread and sends no request twice. The rest runs on the test's thread.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 import shutil

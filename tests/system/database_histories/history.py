@@ -1,7 +1,5 @@
 """A history: steps chosen by a seed or given as a line, each under load and then checked."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """What is true of the databases, and what each front end can know of it. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
 

@@ -1,7 +1,5 @@
 """Runs kvshim with a fault of 0.2.0 put back, to show that random histories find it."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The ways from front ends to the primary: a list of hosts, a TCP proxy, or PgBouncer."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

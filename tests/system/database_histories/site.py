@@ -1,7 +1,5 @@
 """The servers and front ends of one history, with its model."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack

@@ -4,8 +4,6 @@ A step is written as its name and arguments, such as `restore dump 0 cold`. Its 
 arguments that make sense in the model's present state.
 """
 
-from __future__ import annotations
-
 import itertools
 import signal
 import time

@@ -3,8 +3,6 @@
 `HISTORY` replaces the steps of the short history. `HISTORIES_SEEDS` is the number of random ones.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

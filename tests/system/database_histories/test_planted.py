@@ -1,7 +1,5 @@
 """Random histories find the gravest faults of 0.2.0 when these are put back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The shipped alerts and dashboard."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

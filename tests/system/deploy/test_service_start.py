@@ -1,7 +1,5 @@
 """What `kvshim install-service` makes of a slow start: a real node, and a stand-in for systemd."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shlex

@@ -7,8 +7,6 @@ machine's error; 0 lets all succeed. REPORT gets the failed step, and the count 
 ready and when it has ended.
 """
 
-from __future__ import annotations
-
 import builtins
 import dis
 import errno

@@ -4,8 +4,6 @@
 same directory, with all acknowledged writes.
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The ways in which a connection, a stream or a call can end. Each function does it once."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

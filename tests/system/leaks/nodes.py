@@ -1,7 +1,5 @@
 """Real nodes that have every kind of port between them, and what they hold. Test's thread."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket
@@ -89,7 +87,7 @@ class Kind:
         """A spare closes its clients when its voter is silent for seconds. They connect again."""
         try:
             self.repeat(count)
-        except (EOFError, ConnectionError, ssl.SSLEOFError):
+        except EOFError, ConnectionError, ssl.SSLEOFError:
             if "at spare" not in self.name:
                 raise
             self.repeat(count)

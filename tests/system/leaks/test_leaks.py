@@ -3,8 +3,6 @@
 `make soak-leaks` repeats them 100,000 times.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import math

@@ -1,7 +1,5 @@
 """Clients on bare sockets, which can stop at any byte. Test's thread."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import struct

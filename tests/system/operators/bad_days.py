@@ -4,8 +4,6 @@ Each function harms a healthy fleet, starts the machines that still exist, and r
 has harmed. Every acknowledged write survives somewhere, unless it says otherwise.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable

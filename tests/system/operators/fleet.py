@@ -4,8 +4,6 @@ A `Fleet` owns the processes, and remembers each acknowledged write and each com
 operator has typed. Called from the test's thread.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

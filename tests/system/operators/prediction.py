@@ -3,8 +3,6 @@
 Each violation is a `Fault`. Called from the test's thread.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A `Service` owns the process. Its command line is that of a unit file, which sta
 operator edits it. Called from the test's thread.
 """
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Clients, and a record of their acknowledged writes. Every key is written once."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """A pair's backup destination, and its faults."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass

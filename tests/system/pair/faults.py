@@ -1,7 +1,5 @@
 """The faults of one member of a pair, and their repair. Test's thread."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager

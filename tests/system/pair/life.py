@@ -1,7 +1,5 @@
 """States of a pair's disks and backups. Test's thread."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

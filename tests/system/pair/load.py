@@ -1,7 +1,5 @@
 """Clients of a pair: a recorded load, and probes that measure pauses. Test's thread."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

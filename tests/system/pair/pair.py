@@ -1,7 +1,5 @@
 """Two real members with a backup destination as their tie-breaker. Test's thread."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Iterator

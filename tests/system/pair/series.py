@@ -1,7 +1,5 @@
 """A seeded series of faults on one pair under load. `make pair-faults` runs hundreds."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

@@ -1,7 +1,5 @@
 """A voter of a pair loses part of its files."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

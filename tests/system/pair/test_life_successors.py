@@ -1,7 +1,5 @@
 """What follows a pair: recover, restore, import, export, a move, and an older version."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

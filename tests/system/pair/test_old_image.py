@@ -1,7 +1,5 @@
 """A node of a real pair returns on a disk image from before the tie-breaker."""
 
-from __future__ import annotations
-
 import shlex
 
 from kvshim.logs import LogEvent

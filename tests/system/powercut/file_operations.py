@@ -6,8 +6,6 @@ snapshots. Within `watched`, these calls are operations of a `Disk`, at which th
 after the next sync of the directory. All other files are unaffected.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

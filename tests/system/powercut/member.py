@@ -5,8 +5,6 @@ in an order chosen by a seed: append and apply, checkpoints of both files, commi
 a checkpoint, compaction, log cuts, clean restarts. `Machine` replaces the node's apply thread.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The commands of the power cut tests, and a plain model of the store's content."""
 
-from __future__ import annotations
-
 import pickle
 import random
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The log after a power cut at each step of one write."""
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ loses, `member` what runs. The last five tests remove one safeguard each and mus
 prove that the harness would notice one.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path

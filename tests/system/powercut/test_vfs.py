@@ -1,7 +1,5 @@
 """The simulated disk keeps what was synced, and may lose what was not."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from pathlib import Path

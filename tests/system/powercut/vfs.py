@@ -21,8 +21,6 @@ A disk with `room` accepts that many more bytes, and then is full.
 Single-threaded. No fsync reaches the real disk.
 """
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

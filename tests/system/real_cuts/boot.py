@@ -1,7 +1,5 @@
 """Gives a machine's processes a boot id of their own, by which a node notices a power cut."""
 
-from __future__ import annotations
-
 import uuid
 from pathlib import Path
 

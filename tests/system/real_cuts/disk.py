@@ -5,8 +5,6 @@ page cache held is gone when it is mounted again. Writes that reached the device
 not; `tests/system/powercut` simulates a device that loses or tears those.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import random

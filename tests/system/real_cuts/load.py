@@ -4,8 +4,6 @@ No key is written twice, so each write can be checked by itself. To keep the sto
 are deleted once they have survived two checks.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 import threading

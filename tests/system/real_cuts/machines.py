@@ -4,8 +4,6 @@ After a cut a member is started by its usual command line, and nothing else is d
 from the test's thread.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import platform

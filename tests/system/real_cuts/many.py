@@ -1,7 +1,5 @@
 """`make power-cuts`: many series of real power cuts, and a summary. Exits with 1 if one failed."""
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import random

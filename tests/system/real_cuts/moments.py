@@ -3,8 +3,6 @@
 All but `first_start` and `join` begin with a cluster that serves.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A series of power cuts on one new cluster. The seed decides all but the exact instants."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """The data that a released store holds: writing it, and describing what a node serves."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from base64 import b64encode

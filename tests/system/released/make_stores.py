@@ -3,8 +3,6 @@
 The version that writes the data also says what it holds. Later versions must serve the same.
 """
 
-from __future__ import annotations
-
 import argparse
 import gzip
 import json

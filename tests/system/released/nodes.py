@@ -1,7 +1,5 @@
 """Nodes and commands of any version of kvshim: the one under test, or that of a commit."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

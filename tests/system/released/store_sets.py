@@ -3,8 +3,6 @@
 A set is `NAME.json`, which describes its archives `NAME-PART.*` (stores/README.md).
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

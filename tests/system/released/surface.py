@@ -4,8 +4,6 @@ Each line is a fact and, in brackets, the first release that had it. Recording o
 the lines marked `unreleased`, or adds those of a new release from that release's own code.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import re

@@ -3,8 +3,6 @@
 These are exit codes, HTTP pages, and the keys of JSON. A command that a version lacks is left out.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

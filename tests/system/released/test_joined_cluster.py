@@ -3,8 +3,6 @@
 Its directories hold private keys, so they are made here and not kept in the repository.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """This version opens the data directories, backups and PostgreSQL logs of released versions."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Programs that were written against a release keep working: no fact of surface.txt is lost."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.datastore import REPOSITORY

@@ -1,7 +1,5 @@
 """Shortages that the kernel imposes on one node, and on no other process. Test's thread."""
 
-from __future__ import annotations
-
 import os
 import resource
 import shutil

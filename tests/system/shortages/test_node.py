@@ -1,7 +1,5 @@
 """A real node under each shortage and each kind of work: afterwards all works without a restart."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from pathlib import Path

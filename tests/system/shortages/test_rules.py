@@ -1,7 +1,5 @@
 """Which errors pass, and the work that outlasts them."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import threading

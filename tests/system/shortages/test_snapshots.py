@@ -1,7 +1,5 @@
 """A Raft snapshot arrives although its sender or its receiver has suffered a shortage."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Each kind of work that clients and operators give a node. Test's thread."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """Planted bugs: each removes one rule for ballots from the Raft core (ADR 0052)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from unittest.mock import patch

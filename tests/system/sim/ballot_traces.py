@@ -11,8 +11,6 @@ damage N           restart N without its last entry, as after a salvage
 wait TICKS
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Self
 

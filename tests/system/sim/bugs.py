@@ -4,8 +4,6 @@ Each is a mistake that a developer could make. `planted` replaces functions and 
 seeds are not selected for a bug: the test tries those of its profile in order, from 0 on.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 A client has a timeout, after which its operation may still take effect. It never repeats one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
@@ -102,7 +100,7 @@ class Clients:
         def read(node):
             try:
                 node.read_index(number)
-            except (ProposalDropped, TooManyReads):
+            except ProposalDropped, TooManyReads:
                 self._fail(number)
 
         member.run(read)

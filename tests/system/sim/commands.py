@@ -3,8 +3,6 @@
 Deletes, transactions, compactions and leases all change what watchers see.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import count
 from random import Random

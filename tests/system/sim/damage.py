@@ -4,8 +4,6 @@ Up to two members are damaged at once, and lose their power during the repair. T
 production one; what a start does to the files is modelled.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from contextlib import suppress

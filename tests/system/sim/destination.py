@@ -1,7 +1,5 @@
 """A simulated backup destination, on which the production steps of a ballot run."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any, NamedTuple, TypeAlias

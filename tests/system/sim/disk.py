@@ -5,8 +5,6 @@ one whole. A power cut also returns the store to its last checkpoint; a killed p
 `MemoryDisk` is a model of this; `tests.system.sim.file_disk` uses the production log.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import deque
 

@@ -4,8 +4,6 @@ A member that forgets such a promise breaks Raft's safety only if it crashes at 
 which few runs achieve. So the network shows `check_message` every message as it leaves.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Protocol, assert_never
 

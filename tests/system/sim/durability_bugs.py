@@ -1,7 +1,5 @@
 """Planted bugs that let a message leave before its promise is on disk; see `durability`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from raft.core.messages import AppendResponse, Message, VoteResponse

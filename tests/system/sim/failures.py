@@ -1,7 +1,5 @@
 """The failures of a run: random ones follow each other, and most of them end later."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum

@@ -6,8 +6,6 @@ generations like the real ones, and only the log names the current one. The log 
 are written.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from pathlib import Path

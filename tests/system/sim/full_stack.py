@@ -5,8 +5,6 @@ failures. At the end every store must match the log, every watcher must have see
 leases that no client renewed must be gone. A lease that ends early fails the run at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@
 every crash. A crash hits one of the next writes, fsyncs or renames.
 """
 
-from __future__ import annotations
-
 import shutil
 from contextlib import suppress
 from random import Random

@@ -5,8 +5,6 @@ production ones. The simulation replaces the parts with threads: the raft thread
 apply thread, the checkpointer and the transport. Inputs wait while the member writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -154,7 +152,7 @@ class FullStackMember:
         with self._living():
             try:
                 self.files.open()
-            except (LogError, KvshimError):
+            except LogError, KvshimError:
                 if self.files.platter.room is None:
                     raise
                 self.disk.make_room()  # a full disk would stop the start

@@ -5,8 +5,6 @@ call, or never; a read without an answer is ignored. Each key is checked alone, 
 linearizability is a local property. The search is Wing and Gong's, with Lowe's cache of states.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 NEVER_US = 1 << 62

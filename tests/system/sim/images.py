@@ -5,8 +5,6 @@ and a member that has recorded a fork changes and serves nothing. Logs are compa
 members have met again, since a member that is first reached later cannot notice a fork.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

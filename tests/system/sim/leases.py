@@ -6,8 +6,6 @@ measured by the fastest clock; no member may revoke the lease earlier. A lease t
 must end. Seconds are those of members' clocks (`process_loop.PACE`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import count

@@ -1,7 +1,5 @@
 """The replicated state machine of the simulation: a few registers and the membership."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raft.core import ConfChange, Entry, EntryKind, Membership

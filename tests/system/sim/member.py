@@ -4,8 +4,6 @@ It processes Readies as `raft.core.ready` demands: it writes in order, sends mes
 committed entries. Each step may be slow, and the process may be paused, killed or lose its power.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

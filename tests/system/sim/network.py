@@ -1,7 +1,5 @@
 """The simulated network: loses, delays, repeats and reorders messages; links are cut one way."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ reckless while the failures last, since safety must not depend on it. After the 
 loses its power in turn, and the other must serve the clients.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field

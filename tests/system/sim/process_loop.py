@@ -5,8 +5,6 @@ into the world's queue, so that a run can be repeated. Its clock drifts with its
 be paused. When the process is dead, the loop runs nothing more.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 from collections.abc import Callable, Coroutine, Iterator

@@ -4,8 +4,6 @@ The checks are incremental: each examines only what the step has changed. A brok
 `Unsafe` at the step that broke it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable
 from dataclasses import dataclass, field

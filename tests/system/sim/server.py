@@ -5,8 +5,6 @@ as in `kvshim.node.components`, on a loop in simulated time. Calls to the leader
 network.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
@@ -87,7 +85,7 @@ class Log:
         def read(node: Node) -> None:
             try:
                 node.read_index(number)
-            except (raft.ProposalDropped, TooManyReads):
+            except raft.ProposalDropped, TooManyReads:
                 self.lost([number])
 
         self._member.run(read)

@@ -5,8 +5,6 @@ second of these with all of the production code below the server
 (`tests.system.sim.full_stack_member`).
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from dataclasses import dataclass
 from random import Random

@@ -4,8 +4,6 @@
 counts the time, and `Stalls` speaks for the member meanwhile.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 It knows the simulation's commands, and gets them in the order of the log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import NamedTuple

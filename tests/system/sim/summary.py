@@ -3,8 +3,6 @@
 A plugin, not a conftest: with several workers only the controlling process writes the summary.
 """
 
-from __future__ import annotations
-
 import pytest
 
 

@@ -4,8 +4,6 @@ It never asks the member's `LogStorage`, which may believe that it has written m
 random number and counts as no operation of the disk, so it does not change a run.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import Final

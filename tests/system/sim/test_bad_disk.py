@@ -4,8 +4,6 @@ The member restarts as `salvage.py` leaves it. The last test removes each half o
 the simulation must find the loss.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from random import Random
 from unittest.mock import patch

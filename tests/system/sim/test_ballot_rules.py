@@ -1,7 +1,5 @@
 """Each rule for ballots in the Raft core, with a short run that fails without it (ADR 0052)."""
 
-from __future__ import annotations
-
 from raft.core import Membership
 from raft.core.types import UNKNOWN_TERM
 from tests.support.planted import catches

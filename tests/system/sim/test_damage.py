@@ -4,8 +4,6 @@ Disks are rolled back, logs damaged and stores replaced, also with power cuts du
 member may break a promise that it has forgotten, and all must heal if a majority is intact.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from unittest.mock import patch

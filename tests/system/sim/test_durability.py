@@ -1,7 +1,5 @@
 """A few runs find a message that leaves before its promise is on disk, without a lucky crash."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.planted import patched

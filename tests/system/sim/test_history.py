@@ -1,7 +1,5 @@
 """The linearizability check on histories with a known result."""
 
-from __future__ import annotations
-
 from itertools import combinations, permutations
 from random import Random
 

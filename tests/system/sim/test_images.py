@@ -3,8 +3,6 @@
 Any members may return to old disk images. No store may then lose a write to a snapshot.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from unittest.mock import patch
 

@@ -4,8 +4,6 @@ The runs use the production code from the proposer down. Messages are lost, late
 former leaders are elected again, and members miss entries until they need a snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 

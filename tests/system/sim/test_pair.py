@@ -3,8 +3,6 @@
 The destination loses, delays and misapplies requests.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.planted import patched

@@ -1,7 +1,5 @@
 """The simulation finds each bug of `bugs.BUGS` within some seeds."""
 
-from __future__ import annotations
-
 import re
 from unittest.mock import patch
 

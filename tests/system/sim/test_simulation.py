@@ -4,8 +4,6 @@
 trace; `make soak SEED=<seed> SEEDS=1` repeats it exactly.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Elections on slow disks, in simulated time. `SLOW_SEEDS=500` runs more seeds."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 

@@ -1,7 +1,5 @@
 """The slowest disk does not lead, in simulated time. `SLOW_SEEDS=500` runs more seeds."""
 
-from __future__ import annotations
-
 import pytest
 
 from kvshim.cluster.membership.timing import node_options

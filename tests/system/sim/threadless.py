@@ -4,8 +4,6 @@ The work of background threads is done at once or by the simulation, and time do
 step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace

@@ -6,8 +6,6 @@ slow, may ask for fragments and for progress, and reads its prefix; both cause e
 compaction overtakes it, it starts again, and its history has a gap there and nowhere else.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

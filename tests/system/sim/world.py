@@ -1,7 +1,5 @@
 """Simulated time: a queue of events and the random numbers of one seed."""
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Callable

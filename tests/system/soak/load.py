@@ -6,8 +6,6 @@ traceback. No client repeats a request. The objects are under `OBJECTS`: their n
 while their values change, so every list must have all of them.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -3,8 +3,6 @@
 `Observer` has its own thread. Everything else belongs to the test.
 """
 
-from __future__ import annotations
-
 import json
 import statistics
 import struct

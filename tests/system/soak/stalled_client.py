@@ -4,8 +4,6 @@ It writes HTTP/2 itself, since no client library can stop at a chosen byte. It c
 by granting no more flow-control window, or by leaving its socket full.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from dataclasses import dataclass

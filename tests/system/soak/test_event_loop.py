@@ -1,7 +1,5 @@
 """The event loop of a serving node waits for nothing: no disk, no batch, no lock."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

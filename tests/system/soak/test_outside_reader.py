@@ -4,8 +4,6 @@ client.
 While its transaction lasts, the WAL can only grow. When it ends, the WAL shrinks again.
 """
 
-from __future__ import annotations
-
 import random
 import sqlite3
 import time

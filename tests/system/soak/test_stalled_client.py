@@ -4,8 +4,6 @@ No read transaction waits for a client, so the WAL is restarted as usual. Other 
 writes go on, and compaction physically passes the revisions that the stalled clients read.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable

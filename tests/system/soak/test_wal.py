@@ -4,8 +4,6 @@ SQLite cannot restart a WAL while any reader uses it, and a passive checkpoint w
 under this load the WAL of a careless program grows for ever. `--soak-seconds` sets the duration.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Makes threads switch between any two lines of the code that they share."""
 
-from __future__ import annotations
-
 import linecache
 import sys
 import threading

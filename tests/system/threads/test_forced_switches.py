@@ -1,7 +1,5 @@
 """The real threads of Raft, apply and checkpoints keep their rules and the data in any order."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """Each row of the table in docs/dev/threads.md has a check, and each check finds an offender."""
 
-from __future__ import annotations
-
 import re
 import threading
 import time

@@ -1,7 +1,5 @@
 """`hold` arrives before each line of an inline batch in turn, and the apply thread reacts there."""
 
-from __future__ import annotations
-
 import itertools
 import sys
 from concurrent.futures import Executor, Future, ThreadPoolExecutor

@@ -3,8 +3,6 @@
 Exits with 1 if a week failed, and with 3 if none was decided.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import shlex

@@ -3,8 +3,6 @@
 It reads messages as their recipient does. The codes are those of docs/status-codes.md.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import deque

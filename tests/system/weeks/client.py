@@ -3,8 +3,6 @@
 It has a thread each for requests, reads and the watch, and tells the ledger every answer.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

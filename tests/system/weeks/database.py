@@ -1,7 +1,5 @@
 """PostgreSQL on a machine of its own at the members' switch, set up as docs/front-ends.md says."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

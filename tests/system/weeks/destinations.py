@@ -1,7 +1,5 @@
 """Where a week's backups and ballots go: a share, or a bucket with encrypted backups."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

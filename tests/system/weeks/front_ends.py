@@ -4,8 +4,6 @@ Each healthy front end that reaches the database writes, whatever happens to the
 are only a cache. It has a new id at each start, and leaves its cluster when it stops.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Judges a cluster whose faults are lifted. Raises `Violation` or `Undecided`."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable

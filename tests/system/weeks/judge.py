@@ -1,7 +1,5 @@
 """Compares the cluster with the model while faults last. Raises `Violation` or `Undecided`."""
 
-from __future__ import annotations
-
 import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Without them, that file holds only entries that change no key, and a restore could omit it.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from contextlib import suppress

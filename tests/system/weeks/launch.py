@@ -1,7 +1,5 @@
 """Runs a week in network, mount, IPC and PID namespaces of its own. Any thread."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

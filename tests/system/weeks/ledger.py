@@ -5,8 +5,6 @@ revisions order all answers, and no search for a linearization is needed. `who` 
 that has answered.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import threading

@@ -3,8 +3,6 @@
 `supervise` is called from a thread of its own, and all else from the week's.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex
@@ -228,7 +226,7 @@ class Machine(Server):
         """
         try:
             status = AdminClient(self.data / SOCKET_NAME).call_json("status")
-        except (KvshimError, OSError):
+        except KvshimError, OSError:
             return {}
         self._record(f"status: {status['quorum']} {status['causes']}")
         return status

@@ -3,8 +3,6 @@
 A function named `try_…` returns why it failed, or "", and may be called again.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable

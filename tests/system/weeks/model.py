@@ -1,7 +1,5 @@
 """What was done to the machines, and what the cluster must therefore be able to do. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 

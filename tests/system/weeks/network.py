@@ -5,8 +5,6 @@ always be asked, as by the API server on its own machine. Under `ipv6` the membe
 default route have no IPv4. A process has one network, so its state is the module's.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import subprocess

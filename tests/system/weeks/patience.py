@@ -1,7 +1,5 @@
 """Deadlines on a clock that stops while a node waits for a CPU."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

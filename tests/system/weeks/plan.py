@@ -4,8 +4,6 @@
 and the steps. `+2` means that a step lasts through the next two.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace

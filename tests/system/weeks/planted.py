@@ -1,7 +1,5 @@
 """The bugs of planted.toml, each with a week that must find it. They test the judge."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from dataclasses import dataclass

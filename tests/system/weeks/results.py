@@ -1,7 +1,5 @@
 """The file in which the results of all searches accumulate, and its summary."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The set-ups that a week can have, and how often a seed chooses each. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import StrEnum
 from functools import cache

@@ -3,8 +3,6 @@
 Nothing here is cleaned up, since it all ends with the week's namespaces.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterable, Sequence

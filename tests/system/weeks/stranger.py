@@ -3,8 +3,6 @@
 Its calls wait for the connection, so they are among the first that a starting member gets.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

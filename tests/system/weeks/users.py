@@ -3,8 +3,6 @@
 Like an API server, a client is the user that its certificate names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """How a week can end."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 

@@ -1,7 +1,5 @@
 """Nodes that must wait because their backups prove their data outdated."""
 
-from __future__ import annotations
-
 from kvshim.logs import LogEvent
 from tests.support.terminal import command_in
 from tests.system.weeks.machine import Machine

@@ -1,7 +1,5 @@
 """Lives through one week, and prints its result. `launch` runs this in namespaces of its own."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

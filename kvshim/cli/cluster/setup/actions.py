@@ -1,7 +1,5 @@
 """What `kvshim setup` and a join do in each state of the machine (ADR 0072). Pure."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Final, NamedTuple
 

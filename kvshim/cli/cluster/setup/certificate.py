@@ -1,7 +1,5 @@
 """Gives the API server on this machine a client certificate, unless its present one is good."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Sequence

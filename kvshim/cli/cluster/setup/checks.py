@@ -1,7 +1,5 @@
 """Tries what `kvshim setup` has made, through the running node, and gives the verdict."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress

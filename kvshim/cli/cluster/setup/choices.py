@@ -1,7 +1,5 @@
 """Where backups and messages go: from the options, or else from questions at the terminal."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """`kvshim setup`: makes this machine a production node, or changes one (ADR 0072)."""
 
-from __future__ import annotations
-
 import os
 import platform
 import sys

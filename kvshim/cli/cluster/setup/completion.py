@@ -1,7 +1,5 @@
 """What `kvshim setup` and a join have in common: start the service, connect Kubernetes, check."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final

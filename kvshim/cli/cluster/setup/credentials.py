@@ -1,7 +1,5 @@
 """Chooses a bucket's credentials and settings: from a file, the shell or the terminal."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -3,8 +3,6 @@
 No message quotes a line or a value, since any of them may be a secret.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Fetches from other members what `kvshim setup` manages, with this member's certificate."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Sequence
 from contextlib import suppress

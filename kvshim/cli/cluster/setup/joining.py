@@ -1,7 +1,5 @@
 """The steps of `kvshim join` for a cluster that `kvshim setup` has made."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """`kvshim setup` on a single server that has its own store: asks, and reports (ADR 0076)."""
 
-from __future__ import annotations
-
 import fcntl
 import io
 import signal

@@ -1,7 +1,5 @@
 """`kvshim join --replace-cluster`: sets aside this machine's part of that cluster (ADR 0075)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace

@@ -2,8 +2,6 @@
 newest ones (ADR 0072).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from pathlib import Path
 

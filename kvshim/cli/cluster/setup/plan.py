@@ -1,7 +1,5 @@
 """What `kvshim setup` changes for the service, and how that is written. Runs as root."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator, Mapping

@@ -3,8 +3,6 @@
 A share may treat root as nobody, or ignore `chown`, so what works for root proves nothing.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import subprocess

@@ -1,7 +1,5 @@
 """The Kubernetes distribution that `kvshim setup` prepares. It need not be installed yet."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path

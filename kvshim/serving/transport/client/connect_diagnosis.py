@@ -3,8 +3,6 @@
 Makes a connection as gRPC would make it, and names the step that fails. Blocking.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 from pathlib import Path

@@ -4,8 +4,6 @@ etcd sends a snapshot. kine and k8s-dqlite have none, so their current keys are 
 one revision. All these keys begin with `/`: older versions list no others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass

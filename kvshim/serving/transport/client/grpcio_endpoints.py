@@ -5,8 +5,6 @@ The calls are those of a client: a linearizable `MemberList` needs a leader with
 endpoint health` relies on the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import TracebackType

@@ -1,7 +1,5 @@
 """A call as handlers see it: `base.rpc.Call` and `BidiCall` over a stream. Event loop only."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections import deque

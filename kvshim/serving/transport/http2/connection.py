@@ -5,8 +5,6 @@ the bytes to write come from `sender.pump` and `sender.take`. Time is passed in.
 the client never leaves this module as an exception: it becomes RST_STREAM or GOAWAY, and an event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """Frames about the connection itself: SETTINGS, PING, GOAWAY, WINDOW_UPDATE, PRIORITY. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -3,8 +3,6 @@
 The two that every call has are plain classes, which are the fastest to make when compiled.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, TypeAlias
 
 from kvshim.base.errors import RequestError

@@ -6,8 +6,6 @@ perhaps a new timeout. That takes a quarter of the library's time. Encoded block
 and literals alone, so they depend on no table of the client's and are made once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final

@@ -4,8 +4,6 @@ Parsing uses `struct`: a frame costs less than a microsecond, which is most of w
 transport faster than a library of objects. The only state is the bytes of an unfinished frame.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from struct import Struct
 from typing import Final

@@ -1,7 +1,5 @@
 """Joins HEADERS and CONTINUATION frames to header blocks (RFC 9113, 4.3), within limits. No I/O."""
 
-from __future__ import annotations
-
 from kvshim.limits import Limit
 from kvshim.serving.transport.http2.frames import header_fragment
 from kvshim.serving.transport.http2.limits import Http2Limits

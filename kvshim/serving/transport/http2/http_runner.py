@@ -4,8 +4,6 @@
 loop only.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import Final

@@ -3,8 +3,6 @@
 Those without a flag are far above what etcd's clients do. docs/limits.md lists them for operators.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -3,8 +3,6 @@
 Sizes are checked before memory is allocated, also when unpacking gzip. No I/O.
 """
 
-from __future__ import annotations
-
 import zlib
 from struct import Struct
 from typing import Final

@@ -7,8 +7,6 @@ ends it. Unlike in etcd, clients without an open call may ping at the same inter
 between two calls.
 """
 
-from __future__ import annotations
-
 from kvshim.limits import Limit
 from kvshim.serving.transport.http2.limits import Http2Limits
 from kvshim.serving.transport.http2.wire import ErrorCode, Http2ConnectionError

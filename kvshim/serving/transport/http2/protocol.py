@@ -5,8 +5,6 @@ is written, nothing is read, and handlers that send wait. Every wait for the cli
 limit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable

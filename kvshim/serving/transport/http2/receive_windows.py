@@ -5,8 +5,6 @@ window is replenished for everything but messages that its handler has yet to ta
 that need more than one window are queued: each waits until earlier ones are answered. No I/O.
 """
 
-from __future__ import annotations
-
 from kvshim.serving.transport.http2 import frames
 from kvshim.serving.transport.http2.limits import Http2Limits
 from kvshim.serving.transport.http2.messages import PREFIX_BYTES

@@ -4,8 +4,6 @@ Clients repeat their headers with every call, except for the timeout. Parsed hea
 cached by the fields themselves, in a table of bounded size that all connections of a server share.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Mapping, Sequence
@@ -196,7 +194,7 @@ def _binary(stream_id: int, value: bytes) -> bytes:
     first = value.split(b",", 1)[0].strip().rstrip(b"=")
     try:
         return base64.b64decode(first + b"=" * (-len(first) % 4), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise _malformed(stream_id, "binary metadata is not base64") from None
 
 

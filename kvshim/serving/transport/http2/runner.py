@@ -5,8 +5,6 @@ that left, a deadline, a server that stops, a bug. Clients see a status and a sh
 traceback.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine

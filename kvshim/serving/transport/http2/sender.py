@@ -4,8 +4,6 @@ A message that fits into the windows is encoded at once; the rest waits in its s
 data to send are served round-robin, a frame each. Owns `output`; no I/O.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from struct import Struct
 from typing import Final

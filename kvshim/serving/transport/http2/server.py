@@ -4,8 +4,6 @@
 only.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

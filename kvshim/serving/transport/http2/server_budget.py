@@ -5,8 +5,6 @@ connections that hold most lose their largest calls, so that a client which does
 starve the others. Each connection refuses new streams by the count here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from operator import attrgetter
 

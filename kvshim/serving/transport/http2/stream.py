@@ -12,8 +12,6 @@
 A server never waits in HALF_CLOSED_LOCAL: it tells a client that has its answer to send no more.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from typing import Final

@@ -4,8 +4,6 @@ This file is interpreted even where its package is compiled: compiled code must 
 `finally` (docs/adr/0020-compiled.md), and a generator that is left halfway has to be closed.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Constants of HTTP/2 (RFC 9113), and the two kinds of protocol violation. Pure data."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final
 

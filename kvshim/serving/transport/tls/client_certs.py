@@ -7,8 +7,6 @@ Only a revocation list needs `cryptography`. It is read in this process, because
 apply at once. While its file hangs, the previous list applies.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import ssl
 from collections.abc import Sequence

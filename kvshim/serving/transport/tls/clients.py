@@ -1,7 +1,5 @@
 """The TLS options of the client listeners, made from the flags. Runs at start."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path

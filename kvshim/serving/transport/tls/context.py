@@ -4,8 +4,6 @@ A context never changes while connections use it. A new one does not know the se
 one, so a client cannot outlast the removal of its CA by resuming a session.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Sequence
 

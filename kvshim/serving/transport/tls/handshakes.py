@@ -4,8 +4,6 @@ After a failed handshake `ssl` does not give out the certificates. So they are t
 handshake's messages, through a private callback. An untested Python reports no such refusal.
 """
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 from dataclasses import dataclass

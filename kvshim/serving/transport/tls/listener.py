@@ -8,8 +8,6 @@ A client with a verified but refused certificate is disconnected after the hands
 retries until its certificate is replaced or it gives up.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import socket

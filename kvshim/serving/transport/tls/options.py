@@ -5,8 +5,6 @@ as a half-done renewal, or that hang, leave the previous pair in use. `CurrentKe
 on any thread.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 import threading
@@ -99,7 +97,7 @@ def expiry_warning(options: TlsOptions, now: datetime | None = None) -> str | No
     now = now or datetime.now(UTC)
     try:
         validity = decode_file(options.cert_file).validity
-    except (OSError, PkiError):
+    except OSError, PkiError:
         return None  # `load_key_pair` reports that
     begin, end = (datetime.fromtimestamp(t, UTC) for t in (validity.not_before, validity.not_after))
     if end < now:
@@ -150,7 +148,7 @@ def _check_certificates(data: bytes, path: Path, what: str) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     try:
         context.load_verify_locations(cadata=data.decode("ascii", "ignore"))
-    except (ValueError, ssl.SSLError):
+    except ValueError, ssl.SSLError:
         raise StartupError(f"the {what} {path} does not contain a valid PEM certificate") from None
 
 

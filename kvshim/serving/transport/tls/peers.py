@@ -3,8 +3,6 @@
 Renewed files are used from the next handshake on, as towards clients. Event loop.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

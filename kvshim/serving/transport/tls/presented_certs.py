@@ -3,8 +3,6 @@
 A certificate that cannot be decoded is not reported: its client was verified and is served.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

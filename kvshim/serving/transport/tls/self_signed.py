@@ -4,8 +4,6 @@ They protect against eavesdropping, not against an impostor: clients cannot veri
 are where etcd puts them, `<data-dir>/fixtures/client`, readable by their owner only.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ It is a .tar.gz of one folder with `0.key`, `0.data`, `1.key` and so on, in any 
 extracted: of a path in the archive, only the number is used.
 """
 
-from __future__ import annotations
-
 import gzip
 import os
 import re
@@ -39,7 +37,7 @@ _EXTENDED_HEADERS: Final = (tarfile.XHDTYPE, tarfile.XGLTYPE)
 _DAMAGED: Final = (DqliteDamage, EOFError, zlib.error, gzip.BadGzipFile, tarfile.TarError)
 
 _Advance = Callable[[float, float], None]
-_Files = Generator[tuple[str, bytes], None, None]
+_Files = Generator[tuple[str, bytes]]
 
 
 def is_dbctl_backup(path: Path) -> bool:

@@ -1,7 +1,5 @@
 """The files in the directory of a Dqlite member. Nothing here writes to it."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import hashlib

@@ -3,8 +3,6 @@
 Numbers are little-endian. The formats are those of dqlite's `command.h` and `raft/configuration.c`.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Mapping
@@ -52,7 +50,7 @@ def parse_voters(configuration: bytes) -> dict[int, str]:
             if configuration[end + 1] == _VOTER:
                 voters[member] = configuration[at + 8 : end].decode(errors="replace")
             at = end + 2
-    except (struct.error, ValueError, IndexError):
+    except struct.error, ValueError, IndexError:
         raise DqliteDamage("incomplete list of members") from None
     if version != FORMAT:
         raise DqliteDamage("list of members in an unknown format")

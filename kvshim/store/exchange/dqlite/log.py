@@ -1,7 +1,5 @@
 """An index of the intact entries in a Dqlite directory. Only one segment is in memory at a time."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable
 from pathlib import Path

@@ -5,8 +5,6 @@ all such databases, the newest one that passes SQLite's integrity check is taken
 shows that later entries existed, that is a loss, and the caller decides whether to accept it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path

@@ -9,8 +9,6 @@ A segment is a format number, then batches (dqlite's `raft/uv_encoding.h`):
 Entries do not hold their index. A closed segment's name has the first and the last one.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

@@ -6,8 +6,6 @@ A snapshot is usually an LZ4 frame, which has the only checksum. It holds (dqlit
     for each database: its padded name, u64 file size, u64 WAL size, the file, the WAL
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Callable, Iterator, Mapping

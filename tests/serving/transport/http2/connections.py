@@ -1,7 +1,5 @@
 """Connects to the server with raw frames, or with grpcio."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -3,8 +3,6 @@
 It parses frames by itself and HPACK by the library, so that errors of the server show.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass, field

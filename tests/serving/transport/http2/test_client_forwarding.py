@@ -1,7 +1,5 @@
 """Forwarded clients: the tests of a server, run through two members, and who may be forwarded."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The fast path: unary calls that are answered in the turn of the loop that reads the request."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from contextlib import AbstractAsyncContextManager

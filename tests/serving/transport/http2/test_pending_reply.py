@@ -1,7 +1,5 @@
 """Unary calls with a `PendingReply`, which are answered in a later turn, without a task."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AbstractAsyncContextManager
 from typing import Any

@@ -1,7 +1,5 @@
 """A server with one unary method, which may answer without a task, and the outcome of its calls."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import NamedTuple

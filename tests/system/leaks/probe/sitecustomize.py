@@ -7,8 +7,6 @@ It also makes the caches of entries and pages small. At their usual sizes they w
 filling at the end of a run, which looks like a leak.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

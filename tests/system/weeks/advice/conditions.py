@@ -1,7 +1,5 @@
 """Decides the conditions of steps as a person could, who knows which disks have had an accident."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

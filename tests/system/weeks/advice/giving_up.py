@@ -1,7 +1,5 @@
 """The steps of docs/recovery.md#a-damaged-value. `try_…` returns why it failed, or ""."""
 
-from __future__ import annotations
-
 import re
 
 import grpc

@@ -1,7 +1,5 @@
 """Does what one printed step says, on the machine that it names, and nothing else."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Compares what a new cluster lacks with what its advice said that it would lose. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Set
 from dataclasses import dataclass

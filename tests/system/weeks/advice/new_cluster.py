@@ -1,7 +1,5 @@
 """Tells the model and the ledger that advice has made a new cluster, and judges what that lost."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 
 import grpc

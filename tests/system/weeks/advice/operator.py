@@ -1,7 +1,5 @@
 """Reads what each machine says, and takes the steps in order until something was done."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Turns what kvshim prints into procedures, as docs/recovery.md explains them. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -203,7 +203,7 @@ def _choose_page(site, path):
     """Its offset and role."""
     try:
         roles = page_roles(path)
-    except (apsw.Error, struct.error):  # the node has not closed the file
+    except apsw.Error, struct.error:  # the node has not closed the file
         roles = dict.fromkeys(range(0, path.stat().st_size, PAGE_BYTES), "unknown")
     role = site.random.choice(sorted(set(roles.values())))
     return site.random.choice([at for at in roles if roles[at] == role]), role

@@ -3,8 +3,6 @@
 One that returns before it yields made no sense at its turn, and is left out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 
