@@ -9,7 +9,7 @@ from enum import Enum, auto
 from functools import partial
 from pathlib import Path
 from secrets import randbits
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from pglog import snapshots
 from pglog.connection_string import parse
@@ -24,8 +24,6 @@ from pglog.schema import FORMAT, ONE_AT_A_TIME, TABLES, checked_name
 from pglog.servers import Servers
 from pglog.session import NO_RIGHT, ConnectionLost, DatabaseError, PostgresSession, StatementRefused
 from raft.interface import LogError
-
-_T = TypeVar("_T")
 
 BEGIN: Final = """
 insert into {s}.log (format, log_id, token) values ($1::integer, $2::bigint, $3::uuid)
@@ -206,8 +204,8 @@ class Database:
 
         return await self._ask(load)
 
-    async def _ask(self, question: Callable[[PostgresSession], _T]) -> _T:
-        def ask() -> _T:
+    async def _ask[T](self, question: Callable[[PostgresSession], T]) -> T:
+        def ask() -> T:
             session = self.open_session()
             try:
                 return question(session)

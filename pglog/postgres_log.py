@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from pglog.batch import split
 from pglog.broadcaster import Broadcaster
@@ -75,7 +75,6 @@ MEMBER_CHANGE_REFUSED: Final = (
     "members of a log in PostgreSQL cannot be changed by hand: start or stop a front end instead"
 )
 
-_T = TypeVar("_T")
 
 Handler = Callable[[bytes], Awaitable[bytes]]
 
@@ -532,7 +531,7 @@ class PostgresLog(EngineObserver, MonitorObserver):
             self._hooks.on_database(failure)
 
 
-def _checked(decode: Callable[[bytes], _T], payload: bytes) -> _T:
+def _checked[T](decode: Callable[[bytes], T], payload: bytes) -> T:
     try:
         return decode(payload)
     except Malformed:

@@ -9,14 +9,14 @@ import threading
 import time
 from collections.abc import Callable
 from queue import Empty, SimpleQueue
-from typing import Final, TypeAlias
+from typing import Final
 
 from pglog.connection import ThreadConnection
 from pglog.database import Database
 from pglog.entries import EntryPosition, read_index
 from pglog.session import ConnectionLost, DatabaseError, is_read_only
 
-Done: TypeAlias = Callable[[EntryPosition | None], None]
+type Done = Callable[[EntryPosition | None], None]
 
 
 RETRY_SECONDS: Final = 0.5

@@ -15,7 +15,7 @@ from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 from ipaddress import ip_address
-from typing import Final, TypeAlias, cast
+from typing import Final, cast
 
 import psycopg
 from psycopg import pq
@@ -26,8 +26,8 @@ from pglog.guard import OTHER_DATABASE, STILL_RUNNING, UNKNOWN_SETTING, Guard
 from pglog.identity import Stamp
 from pglog.libpq_files import check_files
 
-Value: TypeAlias = int | str | bytes | None
-Row: TypeAlias = tuple[Value, ...]
+type Value = int | str | bytes | None
+type Row = tuple[Value, ...]
 
 _TEXT: Final = 0
 _BINARY: Final = 1

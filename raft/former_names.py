@@ -3,12 +3,9 @@
 from collections.abc import Callable
 from functools import wraps
 from operator import attrgetter
-from typing import TypeVar
-
-_T = TypeVar("_T")
 
 
-def either_name(name: str, present: _T | None, former: _T | None) -> _T:
+def either_name[T](name: str, present: T | None, former: T | None) -> T:
     """The value of a required argument, which may have been passed by its former name."""
     value = former if present is None else present
     if value is None:
@@ -16,17 +13,17 @@ def either_name(name: str, present: _T | None, former: _T | None) -> _T:
     return value
 
 
-def former_fields(**present_names: str) -> Callable[[type[_T]], type[_T]]:
+def former_fields[T](**present_names: str) -> Callable[[type[T]], type[T]]:
     """Let a dataclass take and show fields by their former names too. Not for compiled classes.
 
     If a field is passed by both names, the former wins: `dataclasses.replace` adds the present one.
     """
 
-    def decorate(cls: type[_T]) -> type[_T]:
+    def decorate(cls: type[T]) -> type[T]:
         init: Callable[..., None] = cls.__init__
 
         @wraps(init)
-        def init_with_former_names(self: _T, *values: object, **fields: object) -> None:
+        def init_with_former_names(self: T, *values: object, **fields: object) -> None:
             for former in present_names.keys() & fields.keys():
                 fields[present_names[former]] = fields.pop(former)
             init(self, *values, **fields)

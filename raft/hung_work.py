@@ -10,15 +10,15 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 HANGING_MAX: Final = 4
 
 _MOUNTS: Final = Path("/proc/self/mountinfo")
 _LINKS_MAX: Final = 40
 
-IsRunning: TypeAlias = Callable[[], bool]
-Abandon: TypeAlias = Callable[[IsRunning], None]
+type IsRunning = Callable[[], bool]
+type Abandon = Callable[[IsRunning], None]
 
 
 class HungWork:

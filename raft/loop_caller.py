@@ -3,11 +3,9 @@
 import asyncio
 import threading
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from raft.types import NoLeader
-
-_T = TypeVar("_T")
 
 
 class LoopCaller:
@@ -27,16 +25,16 @@ class LoopCaller:
         except RuntimeError:
             return  # the loop is closed
 
-    def resolve(self, future: asyncio.Future[_T], result: _T) -> None:
+    def resolve[T](self, future: asyncio.Future[T], result: T) -> None:
         """Set the future's result, unless it is done."""
         self.call(_resolve, future, result)
 
-    def fail(self, future: asyncio.Future[_T], error: Exception) -> None:
+    def fail[T](self, future: asyncio.Future[T], error: Exception) -> None:
         """Raise `error` in the task that waits for the future, unless it is done."""
         self.call(_fail, future, error)
 
 
-async def result_before(ended: asyncio.Future[None], result: asyncio.Future[_T]) -> _T:
+async def result_before[T](ended: asyncio.Future[None], result: asyncio.Future[T]) -> T:
     """Wait for the result of a thread. Raises `NoLeader` if the thread ends without it."""
     either: list[asyncio.Future[Any]] = [result, ended]
     try:
@@ -48,11 +46,11 @@ async def result_before(ended: asyncio.Future[None], result: asyncio.Future[_T])
         result.cancel()  # if nobody waits for it any more
 
 
-def _resolve(future: asyncio.Future[_T], result: _T) -> None:
+def _resolve[T](future: asyncio.Future[T], result: T) -> None:
     if not future.done():
         future.set_result(result)
 
 
-def _fail(future: asyncio.Future[_T], error: Exception) -> None:
+def _fail[T](future: asyncio.Future[T], error: Exception) -> None:
     if not future.done():
         future.set_exception(error)

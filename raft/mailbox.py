@@ -3,12 +3,11 @@
 import threading
 from collections import deque
 from collections.abc import Callable
-from typing import TypeAlias
 
 from raft.interface import TooManyProposals
 from raft.options import NodeOptions
 
-Input: TypeAlias = bytes | Callable[[], None]
+type Input = bytes | Callable[[], None]
 """A command, or an action."""
 
 

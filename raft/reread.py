@@ -10,11 +10,9 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from raft.hung_work import Abandon, HungWork
-
-_T = TypeVar("_T")
 
 WAIT_SECONDS_MAX: Final = 0.3
 """Well below an election timeout. Nobody waits for files that are known to hang."""
@@ -28,8 +26,8 @@ UNAWAITED_SECONDS: Final = 1.0
 HUNG_SECONDS: Final = 3.0
 
 
-class _Read(Generic[_T]):
-    def __init__(self, read: Callable[[_T], _T], previous: _T, abandon: Abandon) -> None:
+class _Read[T]:
+    def __init__(self, read: Callable[[T], T], previous: T, abandon: Abandon) -> None:
         self._read = read
         self.value = previous
         self.abandon = abandon
@@ -44,18 +42,18 @@ class _Read(Generic[_T]):
             self.error = error
 
 
-class Reread(Generic[_T]):
+class Reread[T]:
     """`read` makes the next value from the previous one. It may end late, so it changes nothing."""
 
     _last_overdue: tuple[threading.Thread, float] | None = None
     """Files tend to hang together, and the waits for them must not add up."""
 
-    def __init__(self, paths: Sequence[Path], value: _T, read: Callable[[_T], _T]) -> None:
+    def __init__(self, paths: Sequence[Path], value: T, read: Callable[[T], T]) -> None:
         self._hung = HungWork(paths)
         self._value = value
         self._read = read
         self._lock = threading.Lock()
-        self._running: _Read[_T] | None = None
+        self._running: _Read[T] | None = None
         self._abandoned: threading.Thread | None = None
         self._tried_at = self._waits_from = float("-inf")
 
@@ -65,7 +63,7 @@ class Reread(Generic[_T]):
         thread = self._abandoned
         return thread is not None and thread.is_alive()
 
-    def get(self) -> _T:
+    def get(self) -> T:
         """The newest value. Raises what `read` has raised."""
         with self._lock:
             self._collect()
@@ -78,8 +76,8 @@ class Reread(Generic[_T]):
                     self._collect()
             return self._value
 
-    def _start(self) -> _Read[_T] | None:
-        def read(previous: _T) -> _T:
+    def _start(self) -> _Read[T] | None:
+        def read(previous: T) -> T:
             with suppress(OSError):
                 self._hung.follow_links()
             return self._read(previous)
@@ -93,7 +91,7 @@ class Reread(Generic[_T]):
             return None
         return running
 
-    def _wait(self, running: _Read[_T]) -> None:
+    def _wait(self, running: _Read[T]) -> None:
         running.thread.join(WAIT_SECONDS_MAX)
         now = time.monotonic()
         if running.thread.is_alive():

@@ -13,12 +13,12 @@ import tarfile
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 BLOBS: Final = "blobs/sha256"
 MEDIA: Final = "application/vnd.oci.image"
 
-Values: TypeAlias = dict[str, Any]
+type Values = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ until the server has reported that the watcher's stream is up to date.
 
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -36,7 +36,7 @@ CHOSEN_MIN = 1 << 40
 """Servers choose lease ids from here on, except the largest one."""
 EVERYTHING = {"key": "\x00", "range_end": "\x00"}
 
-Answer: TypeAlias = "Message | list[Message] | Failure | str"
+type Answer = Message | list[Message] | Failure | str
 
 
 @dataclass(slots=True)

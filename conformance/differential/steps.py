@@ -18,13 +18,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-Step: TypeAlias = dict[str, Any]
-Sequence: TypeAlias = list[Step]
+type Step = dict[str, Any]
+type Sequence = list[Step]
 
 UNKNOWN = 7777
 """Replaces a reference to something that this run has not seen."""

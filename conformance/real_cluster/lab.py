@@ -7,14 +7,13 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
 from conformance.real_cluster import host, releases
 from conformance.real_cluster.ledger import Ledger, Record
 from conformance.real_cluster.network import NUMBERS, Network, address_of
 from conformance.real_cluster.node import CONTROL_PLANES, Node
 
-T = TypeVar("T")
 API_SERVERS = tuple(f"{address_of(number)}:6443" for number in CONTROL_PLANES)
 
 
@@ -92,7 +91,7 @@ class Lab:
         node.save_logs(self.folder / "logs" / f"{node.name}-destroyed-{self._destroyed}")
         shutil.rmtree(self._nodes.pop(node.number).folder)
 
-    def each(self, nodes: Iterable[Node], action: Callable[[Node], T]) -> list[T]:
+    def each[T](self, nodes: Iterable[Node], action: Callable[[Node], T]) -> list[T]:
         """Do something on several nodes at the same time."""
         return list(self._workers.map(action, nodes))
 

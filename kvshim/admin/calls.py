@@ -8,13 +8,10 @@ different versions, so names and keys never change, and a new field needs a defa
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Annotated, Any, Final, Generic, TypeVar
+from typing import Annotated, Any, Final
 
 from kvshim.admin.status import NodeStatus
 from kvshim.base.json_values import HEX, OMIT_NONE, Key
-
-_Request = TypeVar("_Request")
-_Reply = TypeVar("_Reply")
 
 
 class CallNeeds(Enum):
@@ -27,15 +24,15 @@ class CallNeeds(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class AdminCall(Generic[_Request, _Reply]):
+class AdminCall[Request, Reply]:
     """One call that a node answers on its admin socket."""
 
     name: str
-    request: type[_Request]
-    reply: type[_Reply]
+    request: type[Request]
+    reply: type[Reply]
     needs: CallNeeds = CallNeeds.NOTHING
 
-    def answered_by(self, answer: Callable[[_Request], Awaitable[_Reply]]) -> AdminHandler:
+    def answered_by(self, answer: Callable[[Request], Awaitable[Reply]]) -> AdminHandler:
         """A handler for this call. The operator sees a `KvshimError` or `RequestError` as text."""
         return AdminHandler(self, answer)
 

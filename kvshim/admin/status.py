@@ -8,7 +8,7 @@ format of RFC 3339, unless their name ends in `_ms`: those are Unix times, and 0
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from kvshim.admin.space import SpaceReport
 from kvshim.base.advice import Advice, Step, lines, numbered, one_line, steps_of, usual_count
@@ -319,5 +319,5 @@ class RemoteStatus:
     health: Annotated[Health, INLINE]
 
 
-Status: TypeAlias = NodeStatus | RemoteStatus
-View: TypeAlias = MemberView | ClientView
+type Status = NodeStatus | RemoteStatus
+type View = MemberView | ClientView

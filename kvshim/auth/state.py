@@ -7,7 +7,7 @@ Immutable, so any thread may read it. Rules, their order and their errors are et
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.auth.permission_ranges import MergedRanges
 from kvshim.base.errors import AuthOldRevision, PermissionDenied, UserEmpty, UserNotFound
@@ -20,7 +20,6 @@ ROOT: Final = "root"
 FIRST_REVISION: Final = 1
 """The revision of an empty store. 0 stands for "no user"."""
 
-_T = TypeVar("_T")
 _NONE: Final[Mapping[str, None]] = MappingProxyType({})
 
 _READS: Final = (Permission.READ, Permission.READWRITE)
@@ -138,7 +137,7 @@ def _ranges(permissions: Iterable[Permission], kinds: Container[int]) -> MergedR
     )
 
 
-def _updated(present: Mapping[str, _T], changes: Mapping[str, _T | None]) -> Mapping[str, _T]:
+def _updated[T](present: Mapping[str, T], changes: Mapping[str, T | None]) -> Mapping[str, T]:
     if not changes:
         return present
     updated = dict(present)

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from itertools import groupby
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 ERROR_PREFIX: Final = "kvshim: "
 STEP_PREFIX: Final = "  -> "
@@ -71,7 +71,7 @@ class Step:
     """Its procedure is for a rare case, so `kvshim status` may leave it out."""
 
 
-Advice: TypeAlias = str | Sequence[Step]
+type Advice = str | Sequence[Step]
 """A string is one harmless step."""
 
 

@@ -10,13 +10,11 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Generic, TypeVar, cast
+from typing import Final, cast
 
 from kvshim.base.threads import start_thread
 from raft.hung_work import HANGING_MAX as HANGING_MAX  # noqa: PLC0414
 from raft.hung_work import HungWork, hung_work
-
-_T = TypeVar("_T")
 
 _MOUNT_POLL_SECONDS: Final = 1.0
 _this_thread: Final = threading.local()
@@ -49,14 +47,14 @@ class BlockingCalls:
         self._name = name
         self._hung = hung_work(name, *paths) if paths else HungWork()
 
-    async def run(self, work: Callable[[], _T], seconds: float | None) -> _T:
+    async def run[T](self, work: Callable[[], T], seconds: float | None) -> T:
         """Run `work` on a thread. Returns its result, or raises its error.
 
         Raises `CallTimeout`, and `OSError` if no thread can start.
         """
         mounts: set[bytes] = set()
 
-        def run() -> _T:
+        def run() -> T:
             mounts.update(self._hung.mounts())
             self._hung.follow_links()
             return work()
@@ -86,14 +84,14 @@ class BlockingCalls:
                 raise CallTimeout
 
 
-class _Call(Generic[_T]):
-    def __init__(self, work: Callable[[], _T], loop: asyncio.AbstractEventLoop) -> None:
+class _Call[T]:
+    def __init__(self, work: Callable[[], T], loop: asyncio.AbstractEventLoop) -> None:
         self.ended: asyncio.Future[None] = loop.create_future()
         self.is_abandoned = False
         self._work = work
         self._loop = loop
         self._error: BaseException | None = None
-        self._result: _T | None = None
+        self._result: T | None = None
 
     def run(self) -> None:
         """Run the call. Runs on the call's own thread."""
@@ -105,8 +103,8 @@ class _Call(Generic[_T]):
         with suppress(RuntimeError):  # the loop has ended
             self._loop.call_soon_threadsafe(self.ended.set_result, None)
 
-    def result(self) -> _T:
+    def result(self) -> T:
         """The result, once the call has ended."""
         if self._error is not None:
             raise self._error
-        return cast(_T, self._result)
+        return cast(T, self._result)

@@ -5,9 +5,9 @@
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, Protocol, TypeAlias, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
-Job: TypeAlias = Coroutine[Any, Any, None]
+type Job = Coroutine[Any, Any, None]
 
 
 @runtime_checkable

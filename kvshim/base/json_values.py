@@ -20,8 +20,7 @@ from typing import (
     Final,
     Literal,
     NamedTuple,
-    TypeAlias,
-    TypeVar,
+    TypeAliasType,
     Union,
     cast,
     get_args,
@@ -29,9 +28,8 @@ from typing import (
     get_type_hints,
 )
 
-JsonObject: TypeAlias = dict[str, Any]
+type JsonObject = dict[str, Any]
 
-_T = TypeVar("_T")
 
 OMIT_NONE: Final = object()
 """`name: Annotated[X | None, OMIT_NONE] = None` omits the key, instead of writing `null`."""
@@ -76,13 +74,13 @@ def to_json(report: object) -> JsonObject:
     return result
 
 
-def from_json(kind: type[_T], value: object) -> _T:
+def from_json[T](kind: type[T], value: object) -> T:
     """The dataclass `kind` from a JSON object.
 
     Raises `ValueError`, which names the key, if a value has the wrong type, or if a key without a
     default is missing.
     """
-    return cast("_T", _decode(kind, value, ""))
+    return cast("T", _decode(kind, value, ""))
 
 
 @cache
@@ -114,6 +112,8 @@ def _encode(value: object) -> object:
 
 def _decode(kind: Any, value: object, path: str) -> object:  # noqa: ANN401
     origin, arguments = get_origin(kind), get_args(kind)
+    if isinstance(kind, TypeAliasType):
+        return _decode(kind.__value__, value, path)
     if hasattr(kind, "__supertype__"):  # a NewType
         return _decode(kind.__supertype__, value, path)
     if origin in (Union, UnionType):

@@ -11,7 +11,7 @@ for the log, so that no two parsers can disagree about unusual bytes. Pure; any 
 """
 
 from collections.abc import Callable
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 from google.protobuf.message import Message
 
@@ -166,10 +166,7 @@ class Txn(Request):
         self.failure: list[Request | None] = []
 
 
-Operation: TypeAlias = Request | None
-
-_R = TypeVar("_R", bound=Request)
-_M = TypeVar("_M", bound=Message)
+type Operation = Request | None
 
 
 # --- complete requests in any form; each raises protobuf's DecodeError ----------------------------
@@ -211,7 +208,9 @@ def read_txn(data: bytes) -> Txn:
     return request
 
 
-def _by_protobuf(kind: type[_M], request_of: Callable[[_M], _R], data: bytes) -> _R:
+def _by_protobuf[M: Message, R: Request](
+    kind: type[M], request_of: Callable[[M], R], data: bytes
+) -> R:
     message = kind.FromString(data)
     request = request_of(message)
     request.data = message.SerializeToString()
@@ -241,7 +240,7 @@ def txn_of(message: rpc_pb2.TxnRequest) -> Txn:
     return request
 
 
-def _filled(request: _R, message: Message) -> _R:
+def _filled[R: Request](request: R, message: Message) -> R:
     for field, value in message.ListFields():
         setattr(request, field.name, value)
     return request

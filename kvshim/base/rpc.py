@@ -8,7 +8,7 @@ a handler fails a call. Everything here belongs to the event loop.
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from google.protobuf.message import Message
 
@@ -50,16 +50,16 @@ class EncodedResponse:
         return b"".join((self.header, *self.pieces))
 
 
-Reply: TypeAlias = "Message | bytes | SlicedBody"
+type Reply = Message | bytes | SlicedBody
 """A response: a message, its encoded bytes, or its bytes in slices."""
 
-AnyRequest: TypeAlias = "Message | Request"
+type AnyRequest = Message | Request
 """A request as its handler takes it: KV's are plain classes."""
 
-Reads: TypeAlias = "Callable[[bytes], AnyRequest]"
+type Reads = Callable[[bytes], AnyRequest]
 """Parses a request from its bytes. Raises protobuf's `DecodeError`."""
 
-Answer: TypeAlias = "Message | EncodedResponse | RequestError"
+type Answer = Message | EncodedResponse | RequestError
 """The outcome of a call that changes something."""
 
 
@@ -173,7 +173,7 @@ class _FutureSetter(AnswerListener):
             self._future.set_result(answer)
 
 
-Served: TypeAlias = "Reply | PendingReply | Awaitable[Reply]"
+type Served = Reply | PendingReply | Awaitable[Reply]
 """What a unary handler returns: the reply, or something that yields it. An awaitable needs a task,
 which costs more than a short read or a write."""
 
@@ -219,7 +219,7 @@ class Bidi:
     handler: BidiHandler
 
 
-Method: TypeAlias = Unary | ServerStream | Bidi
+type Method = Unary | ServerStream | Bidi
 """`path` is the HTTP/2 path, such as `/etcdserverpb.KV/Range`."""
 
 

@@ -5,12 +5,10 @@ Such a failure ends one attempt, and nothing else (ADR 0042). Any thread, unless
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.base.errors import StoreNotOpened
 from raft.shortage import RETRY_SECONDS, cannot_open_now
-
-_T = TypeVar("_T")
 
 POSTPONED: Final = "work is postponed"
 """The message with which `report_shortage` calls the event loop's exception handler."""
@@ -37,7 +35,7 @@ def report_shortage(loop: asyncio.AbstractEventLoop, error: BaseException) -> No
     loop.call_soon_threadsafe(loop.call_exception_handler, context)
 
 
-async def outlast_shortage(work: Callable[[], _T]) -> _T:
+async def outlast_shortage[T](work: Callable[[], T]) -> T:
     """Run `work` on a thread, and repeat it for as long as a shortage makes it fail. Event loop."""
     while True:
         try:

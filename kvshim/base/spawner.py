@@ -19,13 +19,12 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
 from queue import SimpleQueue
-from typing import IO, Final, TypeAlias, TypeVar, cast
+from typing import IO, Final, cast
 
 from kvshim.base.child_process import with_own_pythonpath
 from kvshim.base.threads import start_thread
 
-_T = TypeVar("_T")
-Process: TypeAlias = "subprocess.Popen[bytes]"
+type Process = subprocess.Popen[bytes]
 
 _CLONE_FILES: Final = 0x400
 _CLOSE_RANGE_UNSHARE: Final = 2
@@ -48,7 +47,7 @@ class _Spawner:
             socket.send_fds(self._sending, [b"."], streams)
             return self._ask(partial(self._start, command))
 
-    def _ask(self, job: Callable[[], _T]) -> _T:
+    def _ask[T](self, job: Callable[[], T]) -> T:
         """A collection on the thread would close the files of garbage in the wrong table."""
         collects = gc.isenabled()
         gc.disable()
@@ -60,7 +59,7 @@ class _Spawner:
                 gc.enable()
         if isinstance(result, Exception):
             raise result
-        return cast(_T, result)
+        return cast(T, result)
 
     # -- on the thread
 

@@ -5,7 +5,6 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -22,8 +21,6 @@ from kvshim.store.backend.member_file import Began, read_member
 from kvshim.store.backend.own_files import OF_A_MEMBER, own_files
 from raft.paths import exists, is_dir
 from raft.storage.entry_file import entries_path
-
-_Command = TypeVar("_Command", bound=Callable[..., object])
 
 CALL_SECONDS_MAX = 30.0
 _MISTAKEN_VARIABLE = "KVSHIM_DATA_DIR"
@@ -153,7 +150,7 @@ def hidden_service_steps(data_dir: Path) -> list[Step]:
     return [step] if exists(service) else []
 
 
-def data_dir_unless(other: str) -> Callable[[_Command], _Command]:
+def data_dir_unless[Command: Callable[..., object]](other: str) -> Callable[[Command], Command]:
     """The option --data-dir, whose default does not matter if the parameter `other` is given."""
 
     def check(context: click.Context, parameter: click.Parameter, directory: Path) -> Path:

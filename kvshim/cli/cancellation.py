@@ -8,12 +8,10 @@ import asyncio
 import signal
 import threading
 from collections.abc import Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.cli.main import STOPPED_CODE
-
-_T = TypeVar("_T")
 
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 
@@ -24,7 +22,7 @@ class CommandStopped(KvshimError):
     exit_code = STOPPED_CODE
 
 
-def run_cancellable(work: Coroutine[Any, Any, _T]) -> _T:
+def run_cancellable[T](work: Coroutine[Any, Any, T]) -> T:
     """Run `work` in a new event loop. Raises `CommandStopped` after its cleanup.
 
     A signal that comes too late to cancel the work goes to the handler that it had before.
@@ -43,7 +41,7 @@ def run_cancellable(work: Coroutine[Any, Any, _T]) -> _T:
     return result
 
 
-async def _cancel_on_signals(work: Coroutine[Any, Any, _T], received: list[int]) -> _T:
+async def _cancel_on_signals[T](work: Coroutine[Any, Any, T], received: list[int]) -> T:
     loop, task = asyncio.get_running_loop(), asyncio.ensure_future(work)
     for number in _SIGNALS:
         loop.add_signal_handler(number, task.cancel)

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache
 from itertools import chain
-from typing import TYPE_CHECKING, Final, TypeAlias, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from kvshim.base.lazy import LazyModule
 from kvshim.config.decoding import decoded
@@ -32,10 +32,10 @@ class Scalar:
     """Without quotes, or with a tag such as `!!int`, so it may be a number or a bool."""
 
 
-Value: TypeAlias = "Scalar | list[Value] | dict[str, Value] | None"
+type Value = Scalar | list[Value] | dict[str, Value] | None
 
 
-Meaning: TypeAlias = "Callable[[str, Value], object]"
+type Meaning = Callable[[str, Value], object]
 """What a value means for a key, which includes its sections: `socket-options.reuse-port`."""
 
 

@@ -10,7 +10,7 @@ from collections.abc import Coroutine, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from kvshim.backup.destination.destinations import Destination, redacted_url
 from kvshim.backup.destination.opening import open_to_read
@@ -44,8 +44,6 @@ from kvshim.inspection.source import (
 from kvshim.inspection.store_source import StoreSource
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.version_ids import first_id, revision_of, sub_of
-
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +189,7 @@ class BackupsSource:
             self._state[1].close()
             self._state = None
 
-    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
+    def _run[T](self, work: Coroutine[Any, Any, T]) -> T:
         with _disk_errors():
             return self._runner.run(work)
 

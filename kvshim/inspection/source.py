@@ -8,15 +8,13 @@ compaction can remove what is being read: see `consistently`. Times are Unix tim
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from kvshim.backup.layout.times import format_start, format_time
 from kvshim.base.advice import finding_and_steps
 from kvshim.base.errors import KvshimError
 from kvshim.base.errors import Outdated as Outdated  # noqa: PLC0414 - part of this interface
 from kvshim.base.types import KeyRange, KeyValue
-
-_T = TypeVar("_T")
 
 ALL_KEYS: Final = KeyRange(b"", None)
 _ATTEMPTS: Final = 3
@@ -211,7 +209,7 @@ class Times(Protocol):
         """The revision that was current at a time; None if unknown. Raises `AmbiguousTime`."""
 
 
-def consistently(compute: Callable[[], _T]) -> _T:
+def consistently[T](compute: Callable[[], T]) -> T:
     """The result of `compute`, which begins again if it raises `Outdated`.
 
     So it must choose its revision itself, and print nothing: a part is never shown as the whole.

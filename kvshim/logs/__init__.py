@@ -17,7 +17,7 @@ from collections.abc import Callable, MutableMapping
 from datetime import UTC, datetime
 from enum import StrEnum
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeAlias, cast
+from typing import Any, Final, Protocol, cast
 
 from kvshim.base.child_process import python_replaced
 from kvshim.base.errors import StorageError, os_errors_as
@@ -34,7 +34,7 @@ FINISH_SECONDS_MAX: Final = 1.0
 _STDOUT: Final = 1
 _STDERR: Final = 2
 
-Processor: TypeAlias = Callable[[str, Any], Any]
+type Processor = Callable[[str, Any], Any]
 """A step from the fields of a line to its bytes. It gets the level and the last step's result."""
 
 

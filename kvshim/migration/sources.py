@@ -4,7 +4,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeAlias
 from urllib.parse import quote, urlencode, urlsplit
 
 from kvshim.base.errors import KvshimError
@@ -119,7 +118,7 @@ class StoreDatabase:
         return [_continued(read, *variables, *command, "--from-url-env KINE_URL")]
 
 
-StoreLocation: TypeAlias = StoreFiles | StoreEndpoint | StoreDatabase
+type StoreLocation = StoreFiles | StoreEndpoint | StoreDatabase
 
 
 @contextmanager

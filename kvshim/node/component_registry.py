@@ -1,7 +1,7 @@
 """Derives a node's background work, status checks and admin calls from one list of components."""
 
 from collections.abc import Iterable, Sequence
-from typing import Protocol, TypeAlias, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 from kvshim.admin.calls import AdminHandler
 from kvshim.admin.status import Cause
@@ -23,7 +23,7 @@ class AnswersCalls(Protocol):
     def admin_handlers(self) -> Sequence[AdminHandler]: ...
 
 
-Registrable: TypeAlias = Component | ReportsCauses | AnswersCalls | Reporter
+type Registrable = Component | ReportsCauses | AnswersCalls | Reporter
 
 
 class ComponentRegistry:

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final
 
 from kvshim.admin.calls import ROLES, StatusRequest
 from kvshim.backup.component import Backups
@@ -104,21 +104,19 @@ RESIGN_SECONDS_MAX: Final = 4.0
 """How long a stopping leader waits for its successor, which may be stopping too. The later steps
 need the rest of `shutdown.STOP_SECONDS_MAX`."""
 
-Stop: TypeAlias = Callable[[], Awaitable[None] | None]
-
-_T = TypeVar("_T")
+type Stop = Callable[[], Awaitable[None] | None]
 
 
-class _Later(Generic[_T]):
+class _Later[T]:
     """A part that is built from the parts that call it. They may do so once `build` has ended."""
 
     def __init__(self) -> None:
-        self._part: _T | None = None
+        self._part: T | None = None
 
-    def set(self, part: _T) -> None:
+    def set(self, part: T) -> None:
         self._part = part
 
-    def get(self) -> _T:
+    def get(self) -> T:
         assert self._part is not None, "a component was used before it was built"
         return self._part
 

@@ -20,7 +20,6 @@ from collections.abc import (
 )
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
-from typing import TypeVar
 
 from kvshim.auth.simple_tokens import CONFIRM_SECONDS
 from kvshim.base.component import Job, cancel_and_wait, first_of
@@ -66,8 +65,6 @@ from kvshim.store.backend.own_files import KEPT_ETCD_PREFIX, has_etcd_folder
 from raft.aio.loop import new_event_loop
 from raft.aio.scheduler import CALLBACK_FAILED
 from raft.interface import LogError, UnexpectedLogError
-
-_T = TypeVar("_T")
 
 DRAIN_SECONDS = 2.0
 """How long running calls may take to finish at shutdown."""
@@ -316,10 +313,10 @@ class _Run:
     def must_stop(self) -> bool:
         return self._failure is not None or self._stop.is_set()
 
-    async def unless_stopped(self, stage: Coroutine[object, None, _T]) -> _T:
+    async def unless_stopped[T](self, stage: Coroutine[object, None, T]) -> T:
         """Run a stage that may wait long for other members or the operator. Raises `_Stopped`."""
 
-        async def attempt() -> _T:
+        async def attempt() -> T:
             try:
                 return await stage
             except RebuildNeeded as refusal:

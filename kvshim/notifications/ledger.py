@@ -6,7 +6,7 @@ depends neither on their clocks nor on the order of the merges.
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvshim.admin.status import Cause
 
@@ -29,7 +29,7 @@ class LedgerEntry:
     """How many times in a row the problem came back within a day."""
 
 
-Ledger: TypeAlias = Mapping[str, LedgerEntry]
+type Ledger = Mapping[str, LedgerEntry]
 
 
 def merged(ledger: Ledger, other: Ledger) -> Ledger:

@@ -16,12 +16,12 @@ import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kvshim.notifications.heartbeat import HeartbeatUrl
 from kvshim.notifications.named_server import UnclearServer
 
-_Send: TypeAlias = Callable[[], str | None]
+type _Send = Callable[[], str | None]
 """Returns or raises the failure."""
 
 _FORMS: Final = (

@@ -10,7 +10,7 @@ import ipaddress
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvshim.base.advice import (
     Step,
@@ -39,7 +39,7 @@ NEW_CA_ADVICE: Final = under(
 
 _LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 
-PrivateKey: TypeAlias = "ec.EllipticCurvePrivateKey"
+type PrivateKey = ec.EllipticCurvePrivateKey
 
 
 class PkiError(KvshimError):

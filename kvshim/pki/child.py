@@ -10,7 +10,7 @@ import ast
 import subprocess
 import sys
 from collections.abc import Callable
-from typing import Final, TypeVar, TypeVarTuple, cast
+from typing import Final, cast
 
 from kvshim.base.child_process import python_command, python_replaced
 from kvshim.base.spawner import spawn
@@ -19,18 +19,17 @@ from kvshim.pki.certificates import PkiError
 CHILD_SECONDS_MAX: Final = 30.0
 """The child takes a tenth of a second, and a few seconds on a small machine with a cold cache."""
 
-_Arguments = TypeVarTuple("_Arguments")
-_Result = TypeVar("_Result")
 
-
-def in_child(operation: Callable[[*_Arguments], _Result], *arguments: *_Arguments) -> _Result:
+def in_child[*Arguments, Result](
+    operation: Callable[[*Arguments], Result], *arguments: *Arguments
+) -> Result:
     """The operation's result. Raises its `PkiError`, or one that says why the child failed.
 
     A process that has loaded the library anyway, such as a command, needs no child.
     """
     if "cryptography.x509" in sys.modules:
         return operation(*arguments)
-    return cast(_Result, run_child(operation.__name__, arguments))
+    return cast(Result, run_child(operation.__name__, arguments))
 
 
 def run_child(name: str, arguments: tuple[object, ...]) -> object:

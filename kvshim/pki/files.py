@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.base.errors import os_errors_as
 from kvshim.base.files import write_atomically
@@ -41,8 +41,6 @@ from kvshim.pki.clock import is_set
 from kvshim.pki.decoding import DecodedCertificate, decode_file, is_ca
 from kvshim.pki.operations import KeyAndCertificate
 from raft.paths import exists, is_file, read_settings
-
-_T = TypeVar("_T")
 
 FOLDER: Final = "pki"
 _END: Final = "-----END CERTIFICATE-----\n"
@@ -272,7 +270,7 @@ def _is_blank(file: Path) -> bool:
         return False
 
 
-def _checked(file: Path, read: Callable[[DecodedCertificate], _T]) -> _T:
+def _checked[T](file: Path, read: Callable[[DecodedCertificate], T]) -> T:
     """What `read` finds in a certificate's file. Raises `PkiError` with the file's name."""
     try:
         return read(decode_file(file))

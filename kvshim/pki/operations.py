@@ -6,7 +6,6 @@ of this module: so add operations, and do not change their names or arguments.
 """
 
 from contextlib import suppress
-from typing import TypeAlias
 
 from kvshim.pki import self_signed
 from kvshim.pki.certificates import (
@@ -25,7 +24,7 @@ from kvshim.pki.chains import trusted_signers
 from kvshim.pki.client_ca import ClientAuthority
 from kvshim.pki.tokens import JoinToken, proof_holds
 
-KeyAndCertificate: TypeAlias = tuple[bytes, bytes]
+type KeyAndCertificate = tuple[bytes, bytes]
 
 
 def found(

@@ -7,20 +7,17 @@ import socket
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from raft.aio.socket_transport import SocketTransport
 from raft.aio.tls_session import PIECE_BYTES, TlsSession
 
-_Protocol = TypeVar("_Protocol")
 
-
-async def start_protocol(
-    new_protocol: Callable[[], _Protocol],
+async def start_protocol[Protocol](
+    new_protocol: Callable[[], Protocol],
     sock: socket.socket,
     context: ssl.SSLContext | None = None,
     server_hostname: str | None = None,
-) -> _Protocol:
+) -> Protocol:
     """Take over a non-blocking socket, and return its protocol after `connection_made`.
 
     With a context and without a host name, this is the server's side of TLS. The caller limits the

@@ -1,12 +1,10 @@
 """A future that may also be used where a coroutine is required, as by `asyncio.create_task`."""
 
 import asyncio
-from typing import NoReturn, TypeVar
-
-_T = TypeVar("_T")
+from typing import NoReturn
 
 
-class CoroutineFuture(asyncio.Future[_T]):
+class CoroutineFuture[T](asyncio.Future[T]):
     """For a method that was released both as a coroutine function and as returning a future."""
 
     __slots__ = ()

@@ -2,12 +2,9 @@
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TypeVar
-
-_T = TypeVar("_T")
 
 
-async def shielded(work: Awaitable[_T]) -> _T:
+async def shielded[T](work: Awaitable[T]) -> T:
     """Like `asyncio.shield`, which logs a traceback if `work` fails after its waiter has left."""
     future = asyncio.ensure_future(work)
     future.remove_done_callback(retrieve_error)  # one is enough for all waiters
@@ -17,7 +14,7 @@ async def shielded(work: Awaitable[_T]) -> _T:
     return future.result()
 
 
-def retrieve_error(done: asyncio.Future[_T]) -> None:
+def retrieve_error[T](done: asyncio.Future[T]) -> None:
     """A done callback that keeps asyncio from logging an error for which no task waits."""
     if not done.cancelled():
         done.exception()

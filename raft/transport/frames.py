@@ -5,7 +5,7 @@ No I/O. The owner of a connection owns its reader.
 
 import struct
 from enum import IntEnum
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -61,10 +61,7 @@ def frame(kind: int, body: bytes = b"") -> bytes:
     return _HEAD.pack(len(body), kind) + body
 
 
-_Body = TypeVar("_Body", bound=Message)
-
-
-def parsed(wire: type[_Body], kind: int, body: bytes, expected: FrameKind) -> _Body:
+def parsed[Body: Message](wire: type[Body], kind: int, body: bytes, expected: FrameKind) -> Body:
     """The body of a frame that must be of one kind. Raises `ProtocolError`."""
     if kind != expected:
         raise ProtocolError(f"received a frame of type {kind}, expected {expected.name}")

@@ -17,7 +17,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from google_crc32c import value as crc32c
 
@@ -39,8 +39,6 @@ from raft.types import Index, LogError, MemberId, Membership, SnapshotCancelled,
 _OFFER_BYTES_MAX: Final = 64 << 10
 _CHUNK_BYTES_MAX: Final = 4 << 20
 _PROGRESS_SECONDS: Final = 1.0
-
-_Result = TypeVar("_Result")
 
 
 class DamagedChunk(Exception):
@@ -286,14 +284,14 @@ class SnapshotInbox:
                 raise CannotStore(f"cannot store the snapshot: {reason}") from None
             _send_progress(connection, offset=part.offset)
 
-    async def _on_thread(
-        self, connection: FrameConnection, offset: int, work: Callable[[], _Result]
-    ) -> _Result:
+    async def _on_thread[Result](
+        self, connection: FrameConnection, offset: int, work: Callable[[], Result]
+    ) -> Result:
         return await self._report_during(connection, offset, asyncio.to_thread(work))
 
-    async def _report_during(
-        self, connection: FrameConnection, offset: int, work: Coroutine[Any, Any, _Result]
-    ) -> _Result:
+    async def _report_during[Result](
+        self, connection: FrameConnection, offset: int, work: Coroutine[Any, Any, Result]
+    ) -> Result:
         """Wait for slow work, whatever happens, and send progress to keep the sender waiting."""
         task = asyncio.create_task(work)
         try:

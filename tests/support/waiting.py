@@ -12,9 +12,8 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 Why = str | Callable[[], object]
 Errors = type[BaseException] | tuple[type[BaseException], ...]
 
@@ -25,7 +24,7 @@ class WaitTimeout(AssertionError):
     """The condition did not become true in time."""
 
 
-def wait_until(
+def wait_until[T](
     look: Callable[[], T | None],
     seconds: float = 10.0,
     why: Why = "",

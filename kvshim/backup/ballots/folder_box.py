@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from errno import EINVAL, EMLINK, ENOSYS, ENOTSUP, EPERM
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.backup.ballots.locality import is_local_device
 from kvshim.backup.destination.destinations import DestinationError
@@ -25,8 +25,6 @@ from kvshim.base.threads import start_thread
 from kvshim.cluster.tie_breaker.ballots import CLAIM, BallotBox, BallotFiles
 from raft.fsync import sync_file
 from raft.paths import is_dir
-
-_T = TypeVar("_T")
 
 SECONDS_MAX: Final = 8.0
 """A call that takes longer still wakes the server's disks for the next attempt."""
@@ -95,10 +93,10 @@ class FolderBallotBox(BallotBox):
 
         await self.call(remove)
 
-    async def call(self, work: Callable[[ExitStack], _T]) -> _T:
+    async def call[T](self, work: Callable[[ExitStack], T]) -> T:
         """Run `work` on a thread, and close its handles there."""
 
-        def run() -> _T:
+        def run() -> T:
             with ExitStack() as handles:
                 return work(handles)
 
@@ -172,8 +170,8 @@ class _OpenBallot(BallotFiles):
 
         await self._call(write)
 
-    async def _call(self, work: Callable[[ExitStack, int], _T]) -> _T:
-        def run(handles: ExitStack) -> _T:
+    async def _call[T](self, work: Callable[[ExitStack, int], T]) -> T:
+        def run(handles: ExitStack) -> T:
             with self._lock, suppress(FileNotFoundError):
                 if self._folder is not None:
                     return work(handles, self._folder)

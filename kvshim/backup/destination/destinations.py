@@ -5,13 +5,13 @@ File names are relative to the URL, with `/` between folders. A file is complete
 
 from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol
 
 from kvshim.base.errors import KvshimError
 from kvshim.config.backup_url import OBJECT_STORES, SECRETS
 from kvshim.config.normalize import expand_path
 
-ProgressCallback: TypeAlias = Callable[[int, int], None]
+type ProgressCallback = Callable[[int, int], None]
 """Called with the number of bytes transferred, and the total."""
 
 PAGE_FILES: Final = 1000

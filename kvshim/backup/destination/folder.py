@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import BinaryIO, Final, Self, TypeVar
+from typing import BinaryIO, Final, Self
 
 from kvshim.advice.detection import own_pod, own_runner
 from kvshim.advice.machine import Machine
@@ -36,8 +36,6 @@ from kvshim.base.blocking_calls import BlockingCalls, CallTimeout, stop_if_aband
 from kvshim.base.files import rename_unsynced, sync
 from kvshim.store.backend.disk_reserve import disk_usage
 from raft.paths import exists, is_dir
-
-_T = TypeVar("_T")
 
 DRAFTS: Final = "unfinished"
 
@@ -227,18 +225,20 @@ class Folder:
             names, _DELETED_AT_ONCE, lambda some: self._call(partial(self._remove, some))
         )
 
-    async def _call(
-        self, work: Callable[[], _T], size: int = 0, seconds: float | None = None
-    ) -> _T:
+    async def _call[T](
+        self, work: Callable[[], T], size: int = 0, seconds: float | None = None
+    ) -> T:
         """For work that touches no file outside the folder."""
 
-        def as_its_owner() -> _T:
+        def as_its_owner() -> T:
             with self._as_owner():
                 return work()
 
         return await self._run(as_its_owner, size, seconds)
 
-    async def _run(self, work: Callable[[], _T], size: int = 0, seconds: float | None = None) -> _T:
+    async def _run[T](
+        self, work: Callable[[], T], size: int = 0, seconds: float | None = None
+    ) -> T:
         if seconds is None:
             seconds = SECONDS_MAX + size / BYTES_PER_SECOND_MIN
         if self._data_dir is not None:

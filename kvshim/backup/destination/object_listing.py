@@ -11,12 +11,12 @@ from bisect import bisect_left, bisect_right
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from operator import attrgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvshim.backup.destination.destinations import PAGE_FILES, DestinationError, StoredFile
 from kvshim.backup.destination.object_errors import ConnectionInterrupted
 
-Pages: TypeAlias = AsyncIterator[list[StoredFile]]
+type Pages = AsyncIterator[list[StoredFile]]
 
 _AFTER_ALL: Final = "~"
 """Sorts after every name that kvshim writes."""

@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 import obstore
 from obstore.exceptions import AlreadyExistsError
@@ -48,7 +48,6 @@ from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 if TYPE_CHECKING:
     from obstore import GetOptions, GetResult
 
-_T = TypeVar("_T")
 
 PART_BYTES: Final = 5 << 20
 """Part size of a multipart upload. S3 accepts no smaller parts, and at most 10,000 a file."""
@@ -143,7 +142,7 @@ class ObjectStore:
         except _PartsLost:
             await self._upload(upload)
 
-    async def _upload(self, upload: Callable[[], Awaitable[_T]]) -> _T:
+    async def _upload[T](self, upload: Callable[[], Awaitable[T]]) -> T:
         try:
             return await upload()
         except _Refused as refusal:
@@ -276,15 +275,15 @@ class ObjectStore:
     def _delete_refused(self, refusal: _Refused) -> DeleteRefused:
         return DeleteRefused(f"{self.id} {describe_delete_error(refusal.error)}")
 
-    async def _next(self, stream: AsyncIterator[_T], seconds: float) -> _T | None:
+    async def _next[T](self, stream: AsyncIterator[T], seconds: float) -> T | None:
         return await self._call(lambda: anext(stream, None), seconds, repeats=0)
 
-    async def _call(
+    async def _call[T](
         self,
-        begin: Callable[[], Awaitable[_T]],
+        begin: Callable[[], Awaitable[T]],
         seconds: float | None = None,
         repeats: int = _REPEATS,
-    ) -> _T:
+    ) -> T:
         """Run a request, and retry it if the connection breaks.
 
         Most requests made here are idempotent, which the library does not know: it gives up when a
@@ -310,7 +309,7 @@ class ObjectStore:
                 reason += f", or this machine has no cloud identity: set {self._cloud.credentials}"
             raise DestinationError(f"{self._tried} {reason}") from None
 
-    async def _try(self, begin: Callable[[], Awaitable[_T]]) -> _T:
+    async def _try[T](self, begin: Callable[[], Awaitable[T]]) -> T:
         try:
             return await begin()
         except TimeoutError:
@@ -347,7 +346,7 @@ class _PartsLost(DestinationError):
     """The server does not have the parts of an upload."""
 
 
-async def _all(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
+async def _all[T](calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Run all calls and return their results in order. The first failure cancels the others."""
     try:
         async with asyncio.TaskGroup() as group:
@@ -357,7 +356,7 @@ async def _all(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
     return [task.result() for task in tasks]
 
 
-async def _create_client(create: Callable[[], _T]) -> _T:
+async def _create_client[T](create: Callable[[], T]) -> T:
     """Create a client on a thread, since that reads credentials. Raises `DestinationError`."""
     try:
         return await BlockingCalls("object store", *client_files()).run(create, LIMITS.small)

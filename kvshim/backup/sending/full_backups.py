@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Coroutine
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.markers import TimelineOwner
@@ -29,8 +29,6 @@ from kvshim.logs import LogEvent
 from raft.aio.futures import shielded
 from raft.backoff import Backoff
 from raft.interface import ProposalDropped
-
-_T = TypeVar("_T")
 
 REPLAY_ENTRIES_MAX: Final = 300_000
 """After this many entries a full backup is due: a restore applies them in 30 seconds."""
@@ -142,7 +140,7 @@ class FullBackups:
             return False
         return position.verified_ms == position.full_backup_ms
 
-    def _start(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
+    def _start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

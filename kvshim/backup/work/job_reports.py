@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Annotated, Final, TypeAlias, TypeVar
+from typing import Annotated, Final
 
 from kvshim.backup.layout.markers import HistoryId, Mark
 from kvshim.backup.layout.names import EntryName
@@ -108,7 +108,7 @@ class Failed:
     error: str
 
 
-JobReport: TypeAlias = (
+type JobReport = (
     Uploaded
     | Verified
     | ChangesIntact
@@ -118,9 +118,8 @@ JobReport: TypeAlias = (
     | Rebuilt
     | Failed
 )
-OnReport: TypeAlias = Callable[[JobReport], None]
+type OnReport = Callable[[JobReport], None]
 
-_R = TypeVar("_R", bound=JobReport)
 
 _KINDS: Final[dict[str, type[JobReport]]] = {
     "sent": Uploaded,
@@ -141,11 +140,11 @@ class JobResult:
 
     reports: Sequence[JobReport]
 
-    def find(self, kind: type[_R]) -> _R | None:
+    def find[R: JobReport](self, kind: type[R]) -> R | None:
         """The first report of this kind, if there is one."""
         return next((report for report in self.reports if isinstance(report, kind)), None)
 
-    def require(self, kind: type[_R]) -> _R:
+    def require[R: JobReport](self, kind: type[R]) -> R:
         """Like `find`, but raises `KvshimError` with the job's error if it did not get that far."""
         if (report := self.find(kind)) is None:
             raise KvshimError(self.error)

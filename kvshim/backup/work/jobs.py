@@ -10,7 +10,7 @@ import logging
 import signal
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from kvshim.backup.destination.destinations import local_paths
 from kvshim.backup.layout.markers import HistoryId
@@ -140,9 +140,9 @@ class RebuildJob:
     target: str
 
 
-SenderJob: TypeAlias = UploadJob | ReadBackJob | SurveyJob
-AnyJob: TypeAlias = SenderJob | RebuildJob
-JobRunner: TypeAlias = Callable[[SenderJob, OnReport], Awaitable[JobResult]]
+type SenderJob = UploadJob | ReadBackJob | SurveyJob
+type AnyJob = SenderJob | RebuildJob
+type JobRunner = Callable[[SenderJob, OnReport], Awaitable[JobResult]]
 
 
 def encode_job(job: AnyJob) -> bytes:

@@ -8,7 +8,6 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -47,8 +46,6 @@ from kvshim.inspection.store_source import StoreSource
 from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.backend.saved_store import is_store
 from raft.paths import exists, is_dir, read_settings
-
-_Command = TypeVar("_Command", bound=Callable[..., object])
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,7 +274,7 @@ def name_options(
     return add
 
 
-def limit_option(default: int) -> Callable[[_Command], _Command]:
+def limit_option[Command: Callable[..., object]](default: int) -> Callable[[Command], Command]:
     """`--limit`, which the command receives as None for 0."""
     return click.option(
         "--limit",

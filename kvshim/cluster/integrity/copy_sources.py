@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvshim.base.errors import KvshimError, StorageError
 from kvshim.base.text import name_or_id
@@ -44,7 +44,7 @@ PAUSE_FACTOR: Final = 10
 WAL_ATTEMPTS: Final = 50
 """Each waits a moment for the reads that keep the WAL from being emptied."""
 
-Rebuild: TypeAlias = Callable[[Path, int, int, Path], Awaitable[None]]
+type Rebuild = Callable[[Path, int, int, Path], Awaitable[None]]
 """`kvshim.backup.work.store_source.rebuild_from_backups`, with this member's settings."""
 
 

@@ -7,7 +7,6 @@ import asyncio
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from kvshim.advice.damage_steps import find_newest_data, salvage_store
 from kvshim.advice.machine import Machine
@@ -28,10 +27,8 @@ from kvshim.store.salvage.report import (
 from raft.aio.futures import shielded
 from raft.interface import LogError
 
-_T = TypeVar("_T")
 
-
-async def run_salvage(work: Callable[[Hooks], _T]) -> _T:
+async def run_salvage[T](work: Callable[[Hooks], T]) -> T:
     """Run `work` on a thread. A cancellation waits for it, since it reads the store's raw pages."""
     cancelled = threading.Event()
     running = asyncio.create_task(asyncio.to_thread(work, Hooks(is_cancelled=cancelled.is_set)))

@@ -2,24 +2,22 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from raft.aio.futures import retrieve_error
-
-_T = TypeVar("_T")
 
 POLL_SECONDS: Final = 0.2
 """How long one call waits for the result, and the pause before the next call."""
 
 
-class PolledJob(Generic[_T]):
+class PolledJob[T]:
     """Runs the job once for all callers that ask meanwhile. Event loop."""
 
     def __init__(self) -> None:
         self._attempts: set[str] = set()
-        self._task: asyncio.Task[_T] | None = None
+        self._task: asyncio.Task[T] | None = None
 
-    async def poll(self, attempt: str, work: Callable[[], Coroutine[Any, Any, _T]]) -> _T | None:
+    async def poll(self, attempt: str, work: Callable[[], Coroutine[Any, Any, T]]) -> T | None:
         """The result or the error of the job, which is started if it is not running; None until
         then.
 

@@ -8,7 +8,7 @@ import asyncio
 import secrets
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.admin.calls import MemberRequest, RepairReply
 from kvshim.base.errors import ClusterHasNoLeader, KvshimError, RequestError
@@ -28,8 +28,6 @@ from kvshim.cluster.membership.member_calls import COMPARE, REPAIR, MemberCalls
 from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.pb.kvshim.member_pb2 import Member
-
-_Reply = TypeVar("_Reply")
 
 COMPARE_SECONDS_MAX: Final = 3600.0
 SILENT_SECONDS_MAX: Final = 60.0
@@ -126,9 +124,9 @@ class Repair:
         return member
 
 
-async def _until_done(
-    name: str, ask: Callable[[str], Awaitable[_Reply | None]], first_seconds: float
-) -> _Reply:
+async def _until_done[Reply](
+    name: str, ask: Callable[[str], Awaitable[Reply | None]], first_seconds: float
+) -> Reply:
     """Repeat a call to the member `name` until it has a result. `ask` gets the attempt's id."""
     attempt = secrets.token_hex(8)
     loop = asyncio.get_running_loop()

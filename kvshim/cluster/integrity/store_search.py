@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine
 from collections.abc import Set as AbstractSet
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError, StorageError
@@ -22,9 +22,6 @@ from kvshim.cluster.membership.integrity_messages import StoreRequest
 from kvshim.cluster.membership.member_calls import SEND_STORE, SHARE_STORE, MemberCalls
 from raft.interface import LogError, MemberId
 from raft.transport import CallRefused, PeerTransport
-
-_Copy = TypeVar("_Copy")
-_T = TypeVar("_T")
 
 POLL_SECONDS: Final = 0.5
 
@@ -46,7 +43,7 @@ class SourceDamaged(NoCopy):
     """One of the reasons is that another member's store is damaged too."""
 
 
-class StoreSearch(ABC, Generic[_Copy]):
+class StoreSearch[Copy](ABC):
     """One search for a copy of about `store_bytes`.
 
     A member is not asked again after a `StorageError` or `OtherHistory`.
@@ -76,11 +73,11 @@ class StoreSearch(ABC, Generic[_Copy]):
 
     async def find(
         self,
-        from_backups: Callable[[], Awaitable[_Copy]] | None,
+        from_backups: Callable[[], Awaitable[Copy]] | None,
         *,
         connect_seconds: float,
         wait_seconds: float,
-    ) -> _Copy:
+    ) -> Copy:
         """Try the sources in order. Raises `NoCopy`.
 
         Members have `connect_seconds` before the backups are used, and `wait_seconds` in all.
@@ -103,7 +100,7 @@ class StoreSearch(ABC, Generic[_Copy]):
                     raise failure(self.reasons)
             await asyncio.sleep(POLL_SECONDS)
 
-    async def _from_members(self) -> _Copy | None:
+    async def _from_members(self) -> Copy | None:
         members = sorted(await self._members() - self._rejected)
         surveys = (self._try(member, self._survey(member)) for member in members)
         answers = await asyncio.gather(*surveys)
@@ -141,7 +138,7 @@ class StoreSearch(ABC, Generic[_Copy]):
                 members.append(member)
         return members
 
-    async def _try(self, member: int, step: Awaitable[_T]) -> _T | None:
+    async def _try[T](self, member: int, step: Awaitable[T]) -> T | None:
         """Run a step with a member. After a failure, note what that shows, and return None."""
         try:
             return await step
@@ -176,14 +173,14 @@ class StoreSearch(ABC, Generic[_Copy]):
         if self._disputes_log:
             raise OtherHistory("it lacks writes that another member has, and so does this log")
 
-    async def _receive(
+    async def _receive[T](
         self,
         member: int,
         request: StoreRequest,
-        arrival: Coroutine[Any, Any, _T],
+        arrival: Coroutine[Any, Any, T],
         *,
         as_leader: bool,
-    ) -> _T:
+    ) -> T:
         """Ask a member for its store until `arrival` returns. A transfer may take any time."""
         clock = asyncio.get_running_loop().time
         arriving = asyncio.create_task(arrival)
@@ -244,5 +241,5 @@ class StoreSearch(ABC, Generic[_Copy]):
         """A member's applied index, by `_compare`."""
 
     @abstractmethod
-    async def _copy_from(self, member: int, *, as_leader: bool) -> _Copy:
+    async def _copy_from(self, member: int, *, as_leader: bool) -> Copy:
         """Get a member's store by `_receive`, and check it."""

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.admin.calls import Empty
 from kvshim.cluster.integrity.content_hash import ContentHash
@@ -38,9 +38,6 @@ from kvshim.cluster.membership.peers import Peers
 from kvshim.store.apply.rolling_hash import RollingHash
 from raft.interface import LogError
 from raft.transport import CallRefused
-
-_Request = TypeVar("_Request")
-_Reply = TypeVar("_Reply")
 
 READ_SECONDS_MAX: Final = 1800.0
 """How long a member may take to read its whole store."""
@@ -146,13 +143,13 @@ class StoreSurvey:
     async def _ask_for_hashes(self, members: AbstractSet[int]) -> dict[int, StoreHashes]:
         return await _from_each(members, partial(self._ask, HASHES, self._own_hashes, Empty()))
 
-    async def _ask(
+    async def _ask[Request, Reply](
         self,
-        call: MemberCall[_Request, _Reply],
-        own_answer: Callable[[_Request], Awaitable[_Reply]],
-        request: _Request,
+        call: MemberCall[Request, Reply],
+        own_answer: Callable[[Request], Awaitable[Reply]],
+        request: Request,
         member: int,
-    ) -> _Reply:
+    ) -> Reply:
         if member == self._context.registry.own_id:
             return await own_answer(request)
         if member not in self._peers.reached():
@@ -170,10 +167,10 @@ class StoreSurvey:
         return None if hashed is None else TablesHash(hashed)
 
 
-async def _from_each(
-    members: AbstractSet[int], ask: Callable[[int], Awaitable[_Reply | None]]
-) -> dict[int, _Reply]:
-    async def answer_of(member: int) -> tuple[int, _Reply | None]:
+async def _from_each[Reply](
+    members: AbstractSet[int], ask: Callable[[int], Awaitable[Reply | None]]
+) -> dict[int, Reply]:
+    async def answer_of(member: int) -> tuple[int, Reply | None]:
         try:
             return member, await ask(member)
         except _CALL_FAILURES:
@@ -183,7 +180,7 @@ async def _from_each(
     return {member: answer for member, answer in answers if answer is not None}
 
 
-async def _poll(ask: Callable[[int], Awaitable[_Reply | None]], member: int) -> _Reply | None:
+async def _poll[Reply](ask: Callable[[int], Awaitable[Reply | None]], member: int) -> Reply | None:
     """Ask until the member has an answer."""
     until, failures = time.monotonic() + READ_SECONDS_MAX, 0
     while time.monotonic() < until and failures < FAILURES_MAX:

@@ -16,7 +16,7 @@ import hmac
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from google.protobuf.message import Message
 
@@ -87,7 +87,6 @@ ADDRESS_WINDOW_SECONDS: Final = 60.0
 ADDRESSES_MAX: Final = 1024
 NO_CA_KEY: Final = "this member does not have the CA key: use a voter instead"
 
-_M = TypeVar("_M", bound=Message)
 _UNKNOWN_TOKEN: Final = (
     "the join token is unknown or has expired: create a new one with kvshim add-node"
 )
@@ -127,7 +126,7 @@ class AdmittingCluster(LiveMembers, Protocol):
         """The token, or None. A linearizable read."""
         ...
 
-    async def propose(self, command: Command, response: type[_M]) -> _M:
+    async def propose[M: Message](self, command: Command, response: type[M]) -> M:
         """See `Proposer.propose`."""
         ...
 

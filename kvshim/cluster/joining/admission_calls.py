@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import Message
 
@@ -36,8 +36,6 @@ from raft.types import ChangeKind, ConfChange, ConfChangeRefused, LogError, Memb
 ADD_TIMEOUT_SECONDS: Final = 10.0
 RETRY_SECONDS: Final = 0.2
 ANSWER_SECONDS: Final = 2.0
-
-_M = TypeVar("_M", bound=Message)
 
 
 class LoggedCluster:
@@ -144,6 +142,6 @@ class LoggedCluster:
         await self._reader.confirmed()
         return await self._reader.read_short(lambda view: find_token(view, token_id))
 
-    async def propose(self, command: Command, response: type[_M]) -> _M:
+    async def propose[M: Message](self, command: Command, response: type[M]) -> M:
         """See `Proposer.propose`."""
         return await self._proposer.propose(command, response)

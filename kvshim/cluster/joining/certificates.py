@@ -13,7 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from kvshim.base.periodic import next_tick, run_periodically
 from kvshim.cluster.joining.admission import hosts_of
@@ -46,9 +46,6 @@ CALL_TIMEOUT_SECONDS: Final = 10.0
 
 KEY_ATTEMPTS: Final = 4
 """Early attempts to fetch the CA's key: the voter that is asked may not know of a promotion yet."""
-
-_Request = TypeVar("_Request")
-_Reply = TypeVar("_Reply")
 
 
 class Members(Protocol):
@@ -195,12 +192,12 @@ class CertificateRenewer:
         answer = await self._ask_voters(CA_KEY, CaKeyRequest())
         await asyncio.to_thread(self._pki.keep_ca_key, answer.key)
 
-    async def _ask_voters(
+    async def _ask_voters[Request, Reply](
         self,
-        call: MemberCall[_Request, _Reply],
-        request: _Request,
-        objection: Callable[[_Reply], str] = lambda _: "",
-    ) -> _Reply:
+        call: MemberCall[Request, Reply],
+        request: Request,
+        objection: Callable[[Reply], str] = lambda _: "",
+    ) -> Reply:
         """The first answer without refusal or objection. Raises `PkiError` with the last reason."""
         reason = "no other voter is available"
         for member in self._members.members():
@@ -218,7 +215,9 @@ class CertificateRenewer:
                 reason = f"{url}: {refusal}"
         raise PkiError(reason)
 
-    async def _ask(self, url: str, call: MemberCall[_Request, _Reply], request: _Request) -> _Reply:
+    async def _ask[Request, Reply](
+        self, url: str, call: MemberCall[Request, Reply], request: Request
+    ) -> Reply:
         return await ask_address(
             self._calls, url, call, request, CALL_TIMEOUT_SECONDS, tls=self._tls.client
         )

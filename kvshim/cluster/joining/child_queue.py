@@ -2,13 +2,9 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar, TypeVarTuple
 
 from kvshim.pki.child import in_child
 from raft.aio.futures import shielded
-
-_Arguments = TypeVarTuple("_Arguments")
-_Result = TypeVar("_Result")
 
 
 class ChildQueue:
@@ -17,9 +13,9 @@ class ChildQueue:
     def __init__(self) -> None:
         self._turn = asyncio.Lock()
 
-    async def run(
-        self, operation: Callable[[*_Arguments], _Result], *arguments: *_Arguments
-    ) -> _Result:
+    async def run[*Arguments, Result](
+        self, operation: Callable[[*Arguments], Result], *arguments: *Arguments
+    ) -> Result:
         """See `in_child`."""
         await self._turn.acquire()
         loop = asyncio.get_running_loop()

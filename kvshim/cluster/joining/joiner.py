@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.advice.damage_steps import find_newest_data
 from kvshim.advice.detection import own_machine
@@ -72,9 +72,6 @@ REDIRECTS_MAX: Final = 8
 
 _VALIDITY_ERRORS: Final = {9: "is not yet valid", 10: "has expired"}
 """OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
-
-_Request = TypeVar("_Request")
-_Reply = TypeVar("_Reply")
 
 
 class JoinFailed(PkiError):
@@ -257,13 +254,13 @@ class _JoinRequests:
         return answer
 
 
-async def _call(
+async def _call[Request, Reply](
     calls: AddressCalls,
     tls: ssl.SSLContext,
     url: str,
-    call: MemberCall[_Request, _Reply],
-    request: _Request,
-) -> _Reply:
+    call: MemberCall[Request, Reply],
+    request: Request,
+) -> Reply:
     try:
         return await ask_address(calls, url, call, request, CALL_TIMEOUT_SECONDS, tls=tls)
     except ssl.SSLCertVerificationError as error:

@@ -6,7 +6,6 @@ answers from a primary lessor, and otherwise calls the leader. Event loop.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from kvshim.base.errors import (
     ClusterHasNoLeader,
@@ -35,8 +34,6 @@ RETRY_SECONDS = 0.05
 
 SINGLE_CALLS_MAX = 48
 """Concurrent renewals sent to a leader of version 0.2, which serves 64 calls per member."""
-
-_T = TypeVar("_T")
 
 
 class LeasePrimacy:
@@ -192,11 +189,11 @@ class LeaseCalls:
         await self._reader.confirmed()
         return self._lessor.time_to_live(lease)
 
-    async def _at_leader(
+    async def _at_leader[T](
         self,
-        local_call: Callable[[], Awaitable[_T]],
-        leader_call: Callable[[MemberCalls], Awaitable[_T]],
-    ) -> _T:
+        local_call: Callable[[], Awaitable[T]],
+        leader_call: Callable[[MemberCalls], Awaitable[T]],
+    ) -> T:
         try:
             return await local_call()
         except NotPrimary:
@@ -219,7 +216,7 @@ class LeaseCalls:
             has_leader = leadership is not None and leadership.has_leader
             raise (RequestTimedOut if has_leader else ClusterHasNoLeader) from None
 
-    async def _until_leader_changes(self, call: Awaitable[_T]) -> _T:
+    async def _until_leader_changes[T](self, call: Awaitable[T]) -> T:
         """Wait for a slow leader, but not for a replaced one: that raises TimeoutError."""
         async with asyncio.timeout(None) as attempt:
             self._attempts.add(attempt)

@@ -11,7 +11,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from google.protobuf.message import DecodeError, Message
 
@@ -57,24 +57,19 @@ CALL_SECONDS: Final = 5.0
 LEADER_SECONDS: Final = 2.0
 """The same for the leader, which may have died."""
 
-_T = TypeVar("_T")
-_Request = TypeVar("_Request")
-_Reply = TypeVar("_Reply")
-_M = TypeVar("_M", bound=Message)
-
 
 @dataclass(frozen=True, slots=True)
-class Codec(Generic[_T]):
+class Codec[T]:
     """How a value becomes the bytes of a call or an answer, and how these are read.
 
     `decode` raises `DecodeError` or `ValueError`.
     """
 
-    encode: Callable[[_T], bytes]
-    decode: Callable[[bytes], _T]
+    encode: Callable[[T], bytes]
+    decode: Callable[[bytes], T]
 
 
-def _protobuf(kind: type[_M]) -> Codec[_M]:
+def _protobuf[M: Message](kind: type[M]) -> Codec[M]:
     return Codec(kind.SerializeToString, kind.FromString)
 
 
@@ -92,7 +87,7 @@ def _to_json(value: Mapping[str, Any]) -> bytes:
     return json.dumps(value).encode()
 
 
-def _report(kind: type[_T]) -> Codec[_T]:
+def _report[T](kind: type[T]) -> Codec[T]:
     """A dataclass as a JSON object."""
     return Codec(
         lambda value: _to_json(to_json(value)), lambda data: from_json(kind, _json_object(data))
@@ -118,10 +113,10 @@ def _hex_id(text: str) -> int:
     return int(text, 16)
 
 
-def _report_or_none(kind: type[_T]) -> Codec[_T | None]:
+def _report_or_none[T](kind: type[T]) -> Codec[T | None]:
     """As `_report`, with None as `{}`."""
 
-    def decode(payload: bytes) -> _T | None:
+    def decode(payload: bytes) -> T | None:
         value = _json_object(payload)
         return from_json(kind, value) if value else None
 
@@ -154,12 +149,12 @@ class Callers(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class MemberCall(Generic[_Request, _Reply]):
+class MemberCall[Request, Reply]:
     """One call that a member answers."""
 
     name: str
-    request: Codec[_Request]
-    reply: Codec[_Reply]
+    request: Codec[Request]
+    reply: Codec[Reply]
     callers: Callers = Callers.MEMBERS
 
 
@@ -449,36 +444,36 @@ class MemberCalls:
         self._own_id = own_id
         self._leader_id = leader_id
 
-    def answer(
-        self, call: MemberCall[_Request, _Reply], handler: Callable[[_Request], Awaitable[_Reply]]
+    def answer[Request, Reply](
+        self, call: MemberCall[Request, Reply], handler: Callable[[Request], Awaitable[Reply]]
     ) -> None:
         """Answer a call from now on. The caller is told the text of a `RequestError`."""
         answer_caller(self._transport, call, lambda request, _caller: handler(request))
 
-    def answer_caller(
+    def answer_caller[Request, Reply](
         self,
-        call: MemberCall[_Request, _Reply],
-        handler: Callable[[_Request, CallPeer], Awaitable[_Reply]],
+        call: MemberCall[Request, Reply],
+        handler: Callable[[Request, CallPeer], Awaitable[Reply]],
     ) -> None:
         """The same, for a handler that needs to know who calls."""
         answer_caller(self._transport, call, handler)
 
-    async def ask(
+    async def ask[Request, Reply](
         self,
         member: int,
-        call: MemberCall[_Request, _Reply],
-        request: _Request,
+        call: MemberCall[Request, Reply],
+        request: Request,
         seconds: float = CALL_SECONDS,
-    ) -> _Reply:
+    ) -> Reply:
         """Ask a member. Raises `OSError`, `CallRefused`, `LogError`."""
         payload = call.request.encode(request)
         return _read(
             call, await self._transport.call(MemberId(member), call.name, payload, seconds)
         )
 
-    async def ask_leader(
-        self, call: MemberCall[_Request, _Reply], request: _Request, seconds: float = LEADER_SECONDS
-    ) -> _Reply:
+    async def ask_leader[Request, Reply](
+        self, call: MemberCall[Request, Reply], request: Request, seconds: float = LEADER_SECONDS
+    ) -> Reply:
         """Ask the leader. Raises as `ask` does, and `ClusterHasNoLeader` without another leader."""
         leader = self._leader_id()
         if leader in (0, self._own_id):
@@ -486,24 +481,24 @@ class MemberCalls:
         return await self.ask(leader, call, request, seconds)
 
 
-async def ask_address(
+async def ask_address[Request, Reply](
     calls: AddressCalls,
     url: str,
-    call: MemberCall[_Request, _Reply],
-    request: _Request,
+    call: MemberCall[Request, Reply],
+    request: Request,
     seconds: float,
     *,
     tls: ssl.SSLContext | None = None,
-) -> _Reply:
+) -> Reply:
     """Ask the member at an address. Raises `OSError`, `CallRefused`, `LogError`."""
     payload = call.request.encode(request)
     return _read(call, await calls.call(url, call.name, payload, seconds, tls=tls))
 
 
-def answer_caller(
+def answer_caller[Request, Reply](
     answers: PeerTransport,
-    call: MemberCall[_Request, _Reply],
-    handler: Callable[[_Request, CallPeer], Awaitable[_Reply]],
+    call: MemberCall[Request, Reply],
+    handler: Callable[[Request, CallPeer], Awaitable[Reply]],
 ) -> None:
     """See `MemberCalls.answer_caller`; for a process that answers before it is a member."""
 
@@ -522,7 +517,7 @@ def answer_caller(
     answers.handle(call.name, answer, open_to_non_members=call.callers is Callers.ANYBODY)
 
 
-def _read(call: MemberCall[Any, _Reply], payload: bytes) -> _Reply:
+def _read[Reply](call: MemberCall[Any, Reply], payload: bytes) -> Reply:
     try:
         return call.reply.decode(payload)
     except DecodeError, ValueError:

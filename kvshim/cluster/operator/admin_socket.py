@@ -20,7 +20,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.admin.calls import STATUS, AdminCall, AdminHandler
 from kvshim.advice.detection import is_kubeadm_pod
@@ -46,9 +46,6 @@ IDLE_TIMEOUT_SECONDS: Final = 30.0
 
 _SOCKET_PATH_BYTES_MAX: Final = 100
 """Linux allows 107 bytes; a longer path goes through the directory's file descriptor."""
-
-_Request = TypeVar("_Request")
-_Reply = TypeVar("_Reply")
 
 
 class AdminError(KvshimError):
@@ -242,7 +239,7 @@ class AdminClient:
         self._path = path
         self._timeout_seconds = timeout_seconds
 
-    def call(self, call: AdminCall[_Request, _Reply], request: _Request) -> _Reply:
+    def call[Request, Reply](self, call: AdminCall[Request, Reply], request: Request) -> Reply:
         """The node's reply. Raises `AdminError` if the node fails the call or cannot be reached."""
         result = self.call_json(call.name, to_json(request))
         try:

@@ -9,7 +9,7 @@ import socket
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from kvshim.admin.status import Cause
@@ -38,7 +38,7 @@ _ADVICE: Final = (
     " client's machine, and if kubeadm issued it, `kubeadm certs renew all`"
 )
 
-Use: TypeAlias = socket.socket | asyncio.Task[Any]
+type Use = socket.socket | asyncio.Task[Any]
 """A certificate is in use until this connection is closed, or this call has ended."""
 
 

@@ -10,7 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvshim.admin.calls import StatusRequest
 from kvshim.admin.status import (
@@ -111,7 +111,7 @@ _UNLISTED: Final = (
 )
 
 
-Reporter: TypeAlias = Callable[[], Iterable[Cause]]
+type Reporter = Callable[[], Iterable[Cause]]
 """Called for each status; returns the problems that a component has found."""
 
 

@@ -5,7 +5,6 @@ A value that an older version does not send counts as unknown.
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from kvshim.admin.space import SpaceReport
 from kvshim.admin.status import (
@@ -42,11 +41,9 @@ from kvshim.config import SetupFor
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
 
-_Status = TypeVar("_Status", NodeStatus, RemoteStatus)
 
-
-def with_diagnosis(
-    status: _Status,
+def with_diagnosis[Status: (NodeStatus, RemoteStatus)](
+    status: Status,
     *,
     reads: bool,
     writes: bool,
@@ -60,7 +57,7 @@ def with_diagnosis(
     machine: Machine | None = None,
     new_peer_url: str = "",
     setup_for: SetupFor = SetupFor.NONE,
-) -> _Status:
+) -> Status:
     """`status` with its health and the state of its quorum.
 
     `reads` and `writes` are True if they have just succeeded. `stores` are the answers of members

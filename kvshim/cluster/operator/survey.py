@@ -8,7 +8,7 @@ import asyncio
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.admin.status import Cause
 from kvshim.base.text import name_or_id
@@ -31,9 +31,6 @@ from raft.transport.link_probe import LinkFault
 from raft.transport.options import CallRefused
 from raft.types import LogError
 
-_Request = TypeVar("_Request")
-_Reply = TypeVar("_Reply")
-
 DISK_SECONDS_MAX: Final = 0.5
 """The probe waits for these answers, which decide its timeouts."""
 
@@ -54,15 +51,15 @@ class ClusterSurvey:
         self._answer(CLOCK, _clock)
         self._answer(LINK_FAULTS, self._link_faults)
 
-    async def ask(
+    async def ask[Request, Reply](
         self,
         members: Iterable[int],
-        call: MemberCall[_Request, _Reply],
-        request: _Request,
+        call: MemberCall[Request, Reply],
+        request: Request,
         seconds: float = ANSWER_SECONDS_MAX,
-    ) -> dict[int, _Reply]:
+    ) -> dict[int, Reply]:
         """The answers of those other members that know the call, and answer in time."""
-        answers: dict[int, _Reply] = {}
+        answers: dict[int, Reply] = {}
 
         async def ask_one(member: int) -> None:
             with suppress(OSError, CallRefused, LogError):
@@ -124,20 +121,20 @@ class ClusterSurvey:
             *follower_causes(by_sender, voters, leader_id),
         ]
 
-    async def _gather(
+    async def _gather[Reply](
         self,
         members: set[int],
-        call: MemberCall[None, _Reply],
-        own: Callable[[], _Reply],
+        call: MemberCall[None, Reply],
+        own: Callable[[], Reply],
         seconds: float = ANSWER_SECONDS_MAX,
-    ) -> list[tuple[int, str, _Reply]]:
+    ) -> list[tuple[int, str, Reply]]:
         """The id, the name and the answer of each of `members`, which may include this one."""
-        answers: dict[int, _Reply] = {m: own() for m in members & {self._context.registry.own_id}}
+        answers: dict[int, Reply] = {m: own() for m in members & {self._context.registry.own_id}}
         answers |= await self.ask(members, call, None, seconds)
         return [(m, name, answers[m]) for m, name in self.names().items() if m in answers]
 
-    def _answer(self, call: MemberCall[None, _Reply], own: Callable[[], _Reply]) -> None:
-        async def answer(_request: None) -> _Reply:
+    def _answer[Reply](self, call: MemberCall[None, Reply], own: Callable[[], Reply]) -> None:
+        async def answer(_request: None) -> Reply:
             return own()
 
         self._peers.calls.answer(call, answer)

@@ -12,7 +12,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable
 from secrets import randbits
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from google.protobuf.message import Message
 
@@ -42,8 +42,6 @@ RETRY_SECONDS: Final = 0.05
 
 _TRANSIENT: Final = (raft.NoLeader, raft.NotLeader, raft.TransferInProgress, raft.TooManyProposals)
 """Refusals after which the log may accept the same command."""
-
-_M = TypeVar("_M", bound=Message | EncodedResponse)
 
 
 class VersionGate(Protocol):
@@ -164,7 +162,7 @@ class Proposer:
             raise
         return reply
 
-    async def propose(self, command: Command, response: type[_M]) -> _M:
+    async def propose[M: Message | EncodedResponse](self, command: Command, response: type[M]) -> M:
         """Replicate and apply `command`; returns its response or raises its `RequestError`."""
         if self._stopped:
             raise ServerStopped
@@ -174,9 +172,9 @@ class Proposer:
         assert isinstance(answer, response)
         return answer
 
-    async def propose_change(
-        self, change: Callable[[int], raft.ConfChange], response: type[_M]
-    ) -> _M:
+    async def propose_change[M: Message | EncodedResponse](
+        self, change: Callable[[int], raft.ConfChange], response: type[M]
+    ) -> M:
         """Propose a change of members and wait until it is applied.
 
         `change` makes the change for a command id. Raises `raft.ConfChangeRefused` with the rule

@@ -9,27 +9,25 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Executor
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from kvshim.store.mvcc.sliced_ranges import SlicePlan
 
 PIECES_AHEAD: Final = 2
 """How many pieces may wait for the client, including the one that is being read."""
 
-_T = TypeVar("_T")
 
-
-class ReadAhead(Generic[_T]):
+class ReadAhead[T]:
     """Returns the results of repeated calls of `read`, up to the first empty one. Event loop.
 
     `read` runs on the threads of `executor`, one call at a time.
     """
 
-    def __init__(self, executor: Executor, read: Callable[[], _T]) -> None:
+    def __init__(self, executor: Executor, read: Callable[[], T]) -> None:
         self._loop = asyncio.get_running_loop()
         self._executor = executor
         self._read = read
-        self._waiting: deque[_T] = deque()
+        self._waiting: deque[T] = deque()
         self._wakeup: asyncio.Future[None] | None = None
         self._error: BaseException | None = None
         self._pieces_read = 0  # written by the reader threads
@@ -37,7 +35,7 @@ class ReadAhead(Generic[_T]):
         self._is_paused = False
         executor.submit(self._job)
 
-    async def next(self) -> _T:
+    async def next(self) -> T:
         """Return the next piece. An error of `read` is raised after all earlier pieces."""
         while not self._waiting:
             if self._error is not None:
@@ -61,7 +59,7 @@ class ReadAhead(Generic[_T]):
         except BaseException as error:
             self._loop.call_soon_threadsafe(self._failed, error)
 
-    def _arrived(self, piece: _T, continues: bool) -> None:  # noqa: FBT001 - a callback's argument
+    def _arrived(self, piece: T, continues: bool) -> None:  # noqa: FBT001 - a callback's argument
         self._waiting.append(piece)
         self._is_paused = bool(piece) and not continues
         self._wake()

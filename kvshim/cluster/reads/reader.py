@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Executor
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.base.errors import (
     ClusterHasNoLeader,
@@ -32,8 +32,6 @@ from kvshim.store.mvcc.view import ReadView
 from raft import interface as raft
 from raft.aio.futures import retrieve_error
 from raft.waiters import IndexWaiters
-
-_T = TypeVar("_T")
 
 BATCH_SECONDS: Final = 0.002
 """A read waits this long for a batch, before it has an extended transaction committed."""
@@ -256,16 +254,16 @@ class Reader:
         """False while `read_on_loop` would wait for a long COMMIT."""
         return self._store.backend.may_read_now
 
-    def read_on_loop(self, function: Callable[[ReadView], _T]) -> _T:
+    def read_on_loop[T](self, function: Callable[[ReadView], T]) -> T:
         """Run a read that takes microseconds on the event loop, at once."""
         return self._shared_snapshot.read(function)
 
-    async def read_short(self, function: Callable[[ReadView], _T]) -> _T:
+    async def read_short[T](self, function: Callable[[ReadView], T]) -> T:
         """The same, as soon as it does not hold up the event loop."""
         await self.wait_for_next_iteration()
         return self.read_on_loop(function)
 
-    def try_on_loop(self, function: Callable[[ReadView], _T]) -> _T | None:
+    def try_on_loop[T](self, function: Callable[[ReadView], T]) -> T | None:
         """Like `read_on_loop`, for several keys. None if the disk makes that too slow."""
         return self._shared_snapshot.try_read(function)
 
@@ -283,7 +281,7 @@ class Reader:
         if not self.may_read_on_loop:
             await self.on_thread(self._store.commit_pending)
 
-    async def read(self, function: Callable[[ReadView], _T]) -> _T:
+    async def read[T](self, function: Callable[[ReadView], T]) -> T:
         """Run a read that may be long on a reader thread."""
         return await self._begin(partial(self._read, function))
 
@@ -306,25 +304,25 @@ class Reader:
         """
         return slices_of(self._executor, plan, header)
 
-    def read_ahead(self, function: Callable[[ReadView], _T]) -> ReadAhead[_T]:
+    def read_ahead[T](self, function: Callable[[ReadView], T]) -> ReadAhead[T]:
         """Repeat a read on reader threads, each time on a new snapshot."""
         return ReadAhead(self._executor, partial(self._read, function))
 
-    async def on_thread(self, function: Callable[[], _T]) -> _T:
+    async def on_thread[T](self, function: Callable[[], T]) -> T:
         """Run a function that opens its own snapshots on a reader thread."""
         return await self._begin(function)
 
-    def _begin(self, function: Callable[[], _T]) -> asyncio.Future[_T]:
+    def _begin[T](self, function: Callable[[], T]) -> asyncio.Future[T]:
         future = asyncio.get_running_loop().run_in_executor(self._executor, function)
         future.add_done_callback(retrieve_error)
         return future
 
-    def _read(self, function: Callable[[ReadView], _T]) -> _T:
+    def _read[T](self, function: Callable[[ReadView], T]) -> T:
         with self._store.read() as view:
             return function(view)
 
 
-async def _before(deadline: float, future: asyncio.Future[_T]) -> _T:
+async def _before[T](deadline: float, future: asyncio.Future[T]) -> T:
     """Wait for a future that has no other waiter. Raises TimeoutError at `deadline`."""
     timer = future.get_loop().call_at(deadline, _time_out, future)
     try:
@@ -333,7 +331,7 @@ async def _before(deadline: float, future: asyncio.Future[_T]) -> _T:
         timer.cancel()
 
 
-def _time_out(future: asyncio.Future[_T]) -> None:
+def _time_out[T](future: asyncio.Future[T]) -> None:
     if not future.done():
         future.set_exception(TimeoutError())
 

@@ -8,7 +8,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvshim.base.errors import KvshimError, MemberRefused, RequestError
 from kvshim.base.periodic import next_tick
@@ -35,7 +35,7 @@ RESIZE_SECONDS: Final = 3.0
 CATCH_UP_SECONDS: Final = 2.0
 """A partner that lags by more would delay the clients' writes for that long."""
 
-Survey: TypeAlias = Callable[[Sequence[int], ReportRequest], Awaitable[PairState]]
+type Survey = Callable[[Sequence[int], ReportRequest], Awaitable[PairState]]
 """Asks these members for their reports."""
 
 

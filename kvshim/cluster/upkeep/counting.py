@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from kvshim.base.errors import StorageError
 from kvshim.base.kubernetes_folders import DEFAULT_PREFIX
@@ -30,17 +30,15 @@ WAIT_SECONDS: Final = 7.0
 
 _SPANS: Final = 1024
 
-_T = TypeVar("_T")
-
 
 class StoreReads(Protocol):
     """`kvshim.cluster.reads.reader.Reader`."""
 
-    def read_on_loop(self, function: Callable[[ReadView], _T]) -> _T: ...
+    def read_on_loop[T](self, function: Callable[[ReadView], T]) -> T: ...
 
     async def wait_for_next_iteration(self) -> None: ...
 
-    async def read(self, function: Callable[[ReadView], _T]) -> _T: ...
+    async def read[T](self, function: Callable[[ReadView], T]) -> T: ...
 
 
 class ReserveContext(Protocol):

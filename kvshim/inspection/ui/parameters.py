@@ -4,13 +4,11 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import quote, unquote_to_bytes
 
 from kvshim.base.errors import KvshimError
 from kvshim.inspection.periods import When
-
-_Choice = TypeVar("_Choice", bound=StrEnum)
 
 _NUMBER_MAX: Final = 2**53
 """JavaScript's numbers are exact up to here."""
@@ -48,7 +46,7 @@ class Parameters:
             raise BadParameter(f"invalid {name} in the URL: it must be a number from 1 to {most}")
         return int(text)
 
-    def choice(self, name: str, default: _Choice) -> _Choice:
+    def choice[Choice: StrEnum](self, name: str, default: Choice) -> Choice:
         try:
             return type(default)(self.text(name) or default)
         except ValueError:

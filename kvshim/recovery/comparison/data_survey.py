@@ -10,7 +10,7 @@ from concurrent.futures import Future, wait
 from contextlib import aclosing, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kvshim.advice.detection import own_machine
 from kvshim.advice.machine import Machine
@@ -44,8 +44,6 @@ from kvshim.store.backend.datadir import DataDir
 from raft.interface import LogError
 from raft.storage.log_reader import marks_in
 
-_T = TypeVar("_T")
-
 SECONDS_MAX: Final = 5.0
 CLOSE_SECONDS_MAX: Final = 1.0
 
@@ -71,9 +69,9 @@ def compare_now(local: LocalData, setup: NodeSetup) -> DataComparison:
     return run_survey(from_outside())
 
 
-def run_survey(work: Coroutine[Any, Any, _T]) -> _T:
+def run_survey[T](work: Coroutine[Any, Any, T]) -> T:
     """Run `work` on a thread of its own, since closing a loop waits for name lookups."""
-    result: Future[_T] = Future()
+    result: Future[T] = Future()
 
     def run() -> None:
         with asyncio.Runner() as runner:

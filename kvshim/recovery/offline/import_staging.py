@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.advice.detection import own_machine
 from kvshim.advice.machine import Machine
@@ -38,8 +38,6 @@ from kvshim.store.backend.saved_store import copy_store
 from kvshim.store.mvcc.store import Store
 from raft.paths import exists
 
-_T = TypeVar("_T")
-
 DRAFT_NAME: Final = "kv-import.db"
 SOURCE_NAME: Final = "kv-import-source.db"
 """This file holds the fetched or unpacked source while it is read."""
@@ -54,12 +52,12 @@ class StagingError(KvshimError):
     """No data was created; the message says why."""
 
 
-def make_data(
+def make_data[T](
     path: Path,
-    fill: Callable[[Store, Path], _T],
+    fill: Callable[[Store, Path], T],
     *,
     find_store: Callable[[Path], Path | None] = lambda _scratch: None,
-) -> _T:
+) -> T:
     """Create a data directory, and call `fill` to populate its store.
 
     The store is empty, or a copy of the kv.db that `find_store` names. Both functions get a path
@@ -196,7 +194,7 @@ def _in_container(here: Machine) -> list[Step]:
     ]
 
 
-def _fill(draft: Path, fill: Callable[[Store], _T]) -> _T:
+def _fill[T](draft: Path, fill: Callable[[Store], T]) -> T:
     """Fill the draft, and remove compacted rows from it."""
     store = Store(Backend.open(draft))
     try:

@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvshim.backup.layout.predecessors import predecessors_after
 from kvshim.base.errors import KvshimError, MemberNotFound, os_errors_as
@@ -76,7 +76,7 @@ from raft.storage.log_storage import LogStorage
 
 _CHUNK_BYTES: Final = 4 << 20
 
-OnStep: TypeAlias = Callable[[str], None]
+type OnStep = Callable[[str], None]
 
 
 def accept_lost_wal(data_dir: DataDir) -> None:

@@ -13,7 +13,7 @@ from base64 import b64encode
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from kvshim.auth.passwords import hash_password, password_matches
 from kvshim.auth.registry import AuthRegistry
@@ -45,8 +45,6 @@ NICENESS: Final = 5
 """Niceness of the threads that hash: consensus and answers have priority."""
 
 NAME_CHARACTERS_LOGGED: Final = 64
-
-_T = TypeVar("_T")
 
 
 class Authenticator:
@@ -182,7 +180,7 @@ class Authenticator:
             return login.token
         return await self._on_thread(lambda: signed.sign(name, login.auth_revision))
 
-    async def _on_thread(self, work: Callable[[], _T]) -> _T:
+    async def _on_thread[T](self, work: Callable[[], T]) -> T:
         if self._hashing >= self._hashing_max:
             raise TooManyLogins
         self._hashing += 1

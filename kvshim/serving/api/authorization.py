@@ -9,7 +9,7 @@ command. The rules are those of etcd's `server/etcdserver/v3_server.go` and `api
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
-from typing import Any, TypeAlias
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -73,8 +73,8 @@ WAITING_READS = (
 )
 """Methods that may wait for the store and then read it. Authentication may begin meanwhile."""
 
-_UnaryRule: TypeAlias = Callable[[UnaryHandler, Any, Call], Awaitable[Reply]]
-_StreamRule: TypeAlias = Callable[[StreamHandler, Any, Call], AsyncIterator[Message | bytes]]
+type _UnaryRule = Callable[[UnaryHandler, Any, Call], Awaitable[Reply]]
+type _StreamRule = Callable[[StreamHandler, Any, Call], AsyncIterator[Message | bytes]]
 
 _WATCH_REASONS: Mapping[type[RequestError], str] = {
     InvalidAuthToken: "Unauthenticated",

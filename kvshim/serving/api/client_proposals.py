@@ -1,7 +1,7 @@
 """Proposes clients' commands: checks the quota, goes through the log, completes the header."""
 
 from collections.abc import Awaitable
-from typing import TypeAlias, TypeVar, cast
+from typing import cast
 
 from kvshim.auth.state import NOBODY
 from kvshim.base.errors import RequestError
@@ -17,7 +17,7 @@ from kvshim.store.apply.commands import Command
 from kvshim.store.mvcc.encoding import varint
 from kvshim.store.mvcc.ranges import HEADER_TAG
 
-_Message: TypeAlias = (
+type _Message = (
     rpc_pb2.CompactionResponse
     | rpc_pb2.LeaseGrantResponse
     | rpc_pb2.LeaseRevokeResponse
@@ -35,8 +35,6 @@ _Message: TypeAlias = (
     | rpc_pb2.AuthRoleRevokePermissionResponse
     | LoginResponse
 )
-_C = TypeVar("_C", bound=_Message | EncodedResponse)
-_M = TypeVar("_M", bound=_Message)
 
 
 class ClientProposals(AnswerListener):
@@ -61,7 +59,9 @@ class ClientProposals(AnswerListener):
         """A unique number for an object that a command creates, such as a lease."""
         return self._proposer.new_id()
 
-    async def propose(self, command: Command, response: type[_C], call: Call) -> _C:
+    async def propose[C: _Message | EncodedResponse](
+        self, command: Command, response: type[C], call: Call
+    ) -> C:
         """Replicate and apply a client's command.
 
         Returns its complete response, or raises `RequestError`. A command that stores nothing
@@ -110,7 +110,7 @@ class ClientProposals(AnswerListener):
         elif not isinstance(answer, RequestError):
             self._headers.fill(cast("_Message", answer).header)
 
-    async def propose_without_user(self, command: Command, response: type[_M]) -> _M:
+    async def propose_without_user[M: _Message](self, command: Command, response: type[M]) -> M:
         """Like `propose`, for a command that needs neither a user nor space."""
         answer = await self._proposer.propose(command, response)
         self._headers.fill(answer.header)

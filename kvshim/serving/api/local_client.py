@@ -6,7 +6,6 @@ asked for the lock. Errors look as they do to a program that uses etcd's Go clie
 
 import asyncio
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -23,8 +22,6 @@ from kvshim.base.rpc import (
     reader_of,
 )
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
-
-_M = TypeVar("_M", bound=Message)
 
 QUEUED_RESPONSES_MAX = 8
 """Watch responses that may be queued. Beyond that the watch waits."""
@@ -89,7 +86,9 @@ class LocalClient:
         finally:
             await cancel_and_wait(task)
 
-    async def _call_unary(self, path: str, request: Message, response: type[_M], call: Call) -> _M:
+    async def _call_unary[M: Message](
+        self, path: str, request: Message, response: type[M], call: Call
+    ) -> M:
         try:
             method = self._unary[f"/etcdserverpb.{path}"]
             reply = await method.ask(reader_of(method)(request.SerializeToString()), call)

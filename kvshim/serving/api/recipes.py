@@ -7,14 +7,12 @@ users and those of the services wait in one queue. Event loop.
 import asyncio
 from collections.abc import Coroutine
 from contextlib import aclosing
-from typing import Any, TypeVar
+from typing import Any
 
 from kvshim.base.rpc import Call
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.api.local_client import LocalClient
 from raft.aio.futures import shielded
-
-T = TypeVar("T")
 
 SESSION_SECONDS = 60
 """Time to live of the lease that the server creates when the client names none."""
@@ -28,7 +26,7 @@ async def session_lease(client: LocalClient, lease: int, call: Call) -> int:
     return granted.ID
 
 
-async def run_to_completion(change: Coroutine[Any, Any, T]) -> T:
+async def run_to_completion[T](change: Coroutine[Any, Any, T]) -> T:
     """The outcome of a change, even if the client leaves meanwhile.
 
     The cancellation follows with the caller's next wait, so that the caller knows what to undo.

@@ -14,7 +14,7 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import BinaryIO, Final, TypeVar, cast
+from typing import BinaryIO, Final, cast
 
 from kvshim.base.child_process import python_replaced
 from kvshim.base.errors import (
@@ -33,8 +33,6 @@ from kvshim.store.backend.last_backup import BackupRecord, record_backup
 from kvshim.store.exchange.export import Export
 from kvshim.store.mvcc.store import Store
 from raft.aio.futures import shielded
-
-_T = TypeVar("_T")
 
 SNAPSHOTS_MAX: Final = 2
 """Each takes the disk space of the store. Further clients wait."""
@@ -205,7 +203,7 @@ class _TemporaryFile:
         self._closing: asyncio.Future[None] | None = None
         self._stall_timer: asyncio.TimerHandle | None = None
 
-    async def work(self, function: Callable[[], _T]) -> _T:
+    async def work[T](self, function: Callable[[], T]) -> T:
         """Run a function that uses the file on a reader thread."""
         self._cancel_stall_timer()
         if self._closing is not None:

@@ -7,7 +7,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvshim.base.errors import (
     DuplicateKey,
@@ -22,7 +22,7 @@ from kvshim.base.errors import (
 from kvshim.base.requests import DeleteRange, Operation, Put, Range, Txn
 from kvshim.store.mvcc.ranges import has_bounds, in_key_order
 
-_Span: TypeAlias = tuple[bytes, bytes]
+type _Span = tuple[bytes, bytes]
 """Keys from the first up to, not including, the second."""
 
 TXN_DEPTH_MAX: Final = 49

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.message import Message
@@ -49,8 +49,6 @@ from kvshim.serving.transport.http2.streaming import close
 from kvshim.serving.transport.http_exchange import ClientGone, Exchange, HeaderList
 from kvshim.serving.transport.inflight import InFlight
 from raft.aio.tracebacks import drop_tracebacks
-
-T = TypeVar("T")
 
 BODY_SECONDS_MAX = 60.0
 """For the body of a unary request to arrive."""
@@ -247,7 +245,9 @@ class Gateway:
         data = await _converted(len(body), lambda: parse(method.request, body).SerializeToString())
         return decode(reader_of(method), data, self._message_bytes_max), len(data)
 
-    async def _limited(self, work: Awaitable[T], call: GatewayCall, task: asyncio.Task[Any]) -> T:
+    async def _limited[T](
+        self, work: Awaitable[T], call: GatewayCall, task: asyncio.Task[Any]
+    ) -> T:
         """The result of a handler. Its failures and the reasons to end it are RequestErrors."""
         try:
             async with asyncio.timeout(call.deadline_seconds()) as limit:
@@ -318,7 +318,7 @@ async def read_body(exchange: Exchange, bytes_max: int, seconds_max: float) -> b
     return b"".join(parts)
 
 
-async def _unless_client_leaves(work: Awaitable[T], leaving: Awaitable[None]) -> T:
+async def _unless_client_leaves[T](work: Awaitable[T], leaving: Awaitable[None]) -> T:
     """The result of long work; ClientGone if the client leaves first."""
     working, left = asyncio.ensure_future(work), asyncio.ensure_future(leaving)
     try:
@@ -347,7 +347,7 @@ async def _whole(reply: Reply, bytes_max: int) -> bytes:
     return data
 
 
-async def _converted(size: int, convert: Callable[[], T]) -> T:
+async def _converted[T](size: int, convert: Callable[[], T]) -> T:
     try:
         return convert() if size <= ON_LOOP_BYTES_MAX else await asyncio.to_thread(convert)
     except OSError as error:  # the first conversion loads its library

@@ -4,7 +4,6 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable
 from http import HTTPStatus
-from typing import TypeVar
 
 import h11
 
@@ -16,7 +15,6 @@ READ_BYTES = 64 * 1024
 WRITE_BYTES = 64 * 1024
 """Bytes of a response that are written before waiting for the client to read them."""
 
-T = TypeVar("T")
 
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
 
@@ -133,7 +131,7 @@ class Http1Exchange(Exchange):
         except h11.LocalProtocolError as error:
             raise ClientGone from error
 
-    async def _in_time(self, work: Awaitable[T]) -> T:
+    async def _in_time[T](self, work: Awaitable[T]) -> T:
         try:
             async with asyncio.timeout(self._seconds_max):
                 return await work

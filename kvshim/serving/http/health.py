@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from kvshim.base.errors import KvshimError, RequestError
 from kvshim.logs import Logger
@@ -58,7 +58,7 @@ class CheckType(Enum):
     READYZ = "readyz"
 
 
-Check: TypeAlias = Callable[[], Awaitable[None]]
+type Check = Callable[[], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)

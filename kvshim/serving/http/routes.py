@@ -8,7 +8,6 @@ import json
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TypeAlias
 from urllib.parse import parse_qs
 
 from kvshim.logs import LogEvent, Logger
@@ -83,8 +82,8 @@ def compact_json(value: object) -> str:
     return json.dumps(value, separators=(",", ":"), ensure_ascii=False)
 
 
-Handler: TypeAlias = Callable[[HttpRequest], Awaitable[HttpResponse]]
-Routes: TypeAlias = Mapping[str, Handler]
+type Handler = Callable[[HttpRequest], Awaitable[HttpResponse]]
+type Routes = Mapping[str, Handler]
 """Handlers by exact path."""
 
 

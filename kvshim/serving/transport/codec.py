@@ -1,7 +1,7 @@
 """Encodes and decodes request and response messages. Shared by all transports."""
 
 from collections.abc import Callable, Collection
-from typing import Final, TypeVar, assert_never
+from typing import Final, assert_never
 
 from google.protobuf.message import DecodeError, Message
 
@@ -10,8 +10,6 @@ from kvshim.base.requests import read_txn
 from kvshim.base.rpc import Bidi, EncodedResponse, Method, ServerStream, Unary
 from kvshim.metrics.calls import CallKind
 
-_T = TypeVar("_T")
-
 CLIENT_API_VERSION: Final = "client-api-version"
 """Metadata in which clients send their version, for a metric."""
 
@@ -19,7 +17,7 @@ _TOO_DEEP: Final = ("MaxDepth", "levels of nesting")
 """Parts of the error messages of protobuf's two implementations."""
 
 
-def decode(read: Callable[[bytes], _T], data: bytes, size_max: int) -> _T:
+def decode[T](read: Callable[[bytes], T], data: bytes, size_max: int) -> T:
     """Decode one request message; oversized and malformed ones fail with grpc-go's texts.
 
     A Txn that is nested deeper than protobuf reads here fails as one with too many operations.

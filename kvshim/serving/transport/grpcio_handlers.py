@@ -9,7 +9,7 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeAlias, assert_never
+from typing import Any, Protocol, assert_never
 
 import grpc
 
@@ -39,9 +39,9 @@ from kvshim.serving.transport.tls.presented_certs import CallCertificates
 
 STATUS_CODES = {code: getattr(grpc.StatusCode, code.name) for code in Code}
 
-Task: TypeAlias = "asyncio.Task[Any]"
-Serve: TypeAlias = Callable[[], Awaitable[bytes | None]]
-LogFailure: TypeAlias = Callable[[str, BaseException], None]
+type Task = asyncio.Task[Any]
+type Serve = Callable[[], Awaitable[bytes | None]]
+type LogFailure = Callable[[str, BaseException], None]
 """Called with the path of a method, and an exception that no handler should have let through."""
 
 

@@ -5,7 +5,7 @@ CORRUPT is raised, it refuses changes of keys and leases (etcd `server/etcdserve
 """
 
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvshim.base.errors import CorruptCluster, NoSpace
 from kvshim.pb.etcd import rpc_pb2
@@ -15,7 +15,7 @@ from kvshim.store.apply.quota import cost_of
 from kvshim.store.apply.versions import CORRUPT_VERSION, NOTES_VERSION
 from kvshim.store.mvcc.store import WriteBatch
 
-Alarm: TypeAlias = tuple[int, int]
+type Alarm = tuple[int, int]
 """(member id, alarm type), by etcd's numbers."""
 
 _REQUEST: Final = rpc_pb2.AlarmRequest

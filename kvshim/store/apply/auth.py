@@ -12,7 +12,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kvshim.auth.registry import AuthRegistry
 from kvshim.auth.simple_tokens import SimpleTokens
@@ -44,7 +44,7 @@ from kvshim.store.apply.versions import USER_ORDER_VERSION
 from kvshim.store.mvcc.store import WriteBatch
 from kvshim.store.mvcc.view import ReadView
 
-TokenChange: TypeAlias = Callable[[SimpleTokens], None]
+type TokenChange = Callable[[SimpleTokens], None]
 
 
 def load_auth(view: ReadView) -> AuthState:

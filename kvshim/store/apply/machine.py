@@ -22,7 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 from zlib import crc32
 
 from kvshim.auth.registry import AuthRegistry
@@ -65,8 +65,6 @@ from raft.interface import (
 )
 from raft.shortage import RETRY_SECONDS
 from raft.types import SnapshotCancelled, data_bytes
-
-_T = TypeVar("_T")
 
 BATCH_ENTRIES_MAX: Final = 512
 """Entries in one transaction. Bounds how long the answer to its first command waits."""
@@ -510,7 +508,7 @@ class ApplyMachine:
             )
         )
 
-    def _outlast_shortage(self, work: Callable[[], _T]) -> _T:
+    def _outlast_shortage[T](self, work: Callable[[], T]) -> T:
         """Repeat a step of an installation. The log names the snapshot, so there is no way back."""
         while True:
             try:

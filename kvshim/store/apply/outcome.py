@@ -5,7 +5,6 @@ Plain values, created in a batch and handed to the event loop only at its end.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from kvshim.base.rpc import Answer
 from kvshim.base.types import KeyRange, LeaseID, Revision
@@ -65,7 +64,7 @@ class PermissionsChanged:
     """Authentication is on, and has just been enabled or its users or roles have changed."""
 
 
-Effect: TypeAlias = (
+type Effect = (
     LeaseGranted
     | LeaseRevoked
     | LeaseCheckpointed
@@ -143,4 +142,4 @@ class StoreReplaced:
     was_wrong: bool
 
 
-Outcome: TypeAlias = BatchOutcome | StoreReplaced
+type Outcome = BatchOutcome | StoreReplaced

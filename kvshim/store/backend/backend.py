@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import apsw
 
@@ -30,7 +30,6 @@ from kvshim.store.backend.writer import Writer
 
 __all__ = ["Backend", "BackendOptions", "Sizes"]
 
-_T = TypeVar("_T")
 
 SHORT_READERS: Final = 2
 """One for the snapshot that clients' reads share, and one for a read of the node meanwhile."""
@@ -138,9 +137,9 @@ class Backend:
         with suppress(OSError):  # The next start tries again.
             remove_database(self.path)
 
-    def copy(
-        self, path: Path, inside: Callable[[Session], _T], on_step: Callable[[], None] = carry_on
-    ) -> _T:
+    def copy[T](
+        self, path: Path, inside: Callable[[Session], T], on_step: Callable[[], None] = carry_on
+    ) -> T:
         """Write the database as of one moment to a new file, which is not synced. Any thread.
 
         `inside` reads additional data as of the same moment. Raises `StorageError`, also if the

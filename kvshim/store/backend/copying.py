@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import apsw
 
@@ -30,8 +30,6 @@ from kvshim.store.backend.schema import RESUME_AT_CURSOR
 from kvshim.store.backend.session import Session, carry_on, open_writer, storage_error
 from raft.paths import exists
 
-_T = TypeVar("_T")
-
 FREE_SHARE_MAX: Final = 0.05
 """Up to this share of a file, copying its free pages costs less than leaving them out."""
 
@@ -43,13 +41,13 @@ _VACUUM_STEPS: Final = 500
 """Instructions of SQLite, for about a hundred rows."""
 
 
-def copy_live_database(
+def copy_live_database[T](
     source: Session,
     path: Path,
     vfs: str | None,
-    inside: Callable[[Session], _T],
+    inside: Callable[[Session], T],
     on_step: Callable[[], None],
-) -> _T:
+) -> T:
     """`Backend.copy`, by a read-only connection that the caller closes afterwards.
 
     Raises `StorageError`, and as `copy_database`.
@@ -142,7 +140,7 @@ def _open_copy(path: Path, vfs: str | None) -> apsw.Connection:
     return target
 
 
-def check_copy(path: Path, options: BackendOptions, inside: Callable[[Session], _T]) -> _T:
+def check_copy[T](path: Path, options: BackendOptions, inside: Callable[[Session], T]) -> T:
     """Check that a file is a kv.db of a known format, make it durable, and return what `inside`
     reads. That must check the content first (`mvcc.integrity_check.refuse_damage`).
 

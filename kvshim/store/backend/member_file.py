@@ -15,7 +15,7 @@ from enum import StrEnum
 from functools import cache
 from pathlib import Path
 from types import NoneType
-from typing import Annotated, Any, Final, TypeAlias, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, get_args, get_origin, get_type_hints
 
 from kvshim.base.errors import NothingLeft, StartupError
 from kvshim.base.files import write_text_durably
@@ -31,7 +31,7 @@ SERVE_NAME: Final = "serve-anyway"
 
 _lock = threading.Lock()
 
-_Id: TypeAlias = Annotated[int, "hexadecimal in the file"]
+type _Id = Annotated[int, "hexadecimal in the file"]
 
 
 class Began(StrEnum):

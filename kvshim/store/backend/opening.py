@@ -8,7 +8,7 @@ import errno
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import apsw
 
@@ -29,8 +29,6 @@ from kvshim.store.backend.wal_mark import check_wal_matches, is_truncated, marks
 from raft.paths import exists
 from raft.storage.database import has_content
 
-_T = TypeVar("_T")
-
 _MAGIC: Final = b"SQLite format 3\x00"
 _READ_ERRORS: Final = (apsw.SQLITE_IOERR_READ, apsw.SQLITE_IOERR_CORRUPTFS)
 
@@ -46,9 +44,9 @@ def open_or_create(path: Path, options: BackendOptions) -> Session:
         return _create(path, options)
 
 
-def read_existing(
-    path: Path, options: BackendOptions, inside: Callable[[Session], _T]
-) -> _T | None:
+def read_existing[T](
+    path: Path, options: BackendOptions, inside: Callable[[Session], T]
+) -> T | None:
     """What `inside` reads of a kv.db, which stays unchanged; None if its creation was never
     finished.
 
@@ -70,7 +68,7 @@ def read_existing(
             session.close()
 
 
-def read_untouched(path: Path, inside: Callable[[Session], _T]) -> _T:
+def read_untouched[T](path: Path, inside: Callable[[Session], T]) -> T:
     """Like `read_existing`, but creates no WAL, which would hide that one was lost."""
     with _errors(path), closing(UntouchedFile(path)) as file:
         return inside(Session(file.db, lambda: Session(UntouchedFile(path).db)))

@@ -10,7 +10,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, cast
 
 import apsw
 
@@ -127,11 +127,11 @@ class _Query:
         if self._done.wait(_STOP_SECONDS):
             self._db.close()
 
-    def _call_field(self, *arguments: Cell) -> Cell:
+    def _call_field(self, *arguments: apsw.SQLiteValue) -> Cell:
         with self._in_field:
-            return None if self._stopping else self._field(*arguments)
+            return None if self._stopping else self._field(*cast("tuple[Cell, ...]", arguments))
 
-    def _as_json(self, *arguments: Cell) -> Cell:
+    def _as_json(self, *arguments: apsw.SQLiteValue) -> apsw.SQLiteValue:
         if not isinstance(arguments[0], int):  # the query has its own column of that name
             return arguments[0]
         text = str(self._call_field(*arguments))

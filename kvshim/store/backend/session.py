@@ -8,7 +8,7 @@ close the iterator.
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import apsw
 
@@ -28,8 +28,6 @@ READER_LENGTH_MAX: Final = 256 << 20
 
 _DEADLINE_STEPS: Final = 500
 """Instructions of SQLite between two looks at a deadline: about 16 keys of a list."""
-
-_T = TypeVar("_T")
 
 
 def carry_on() -> None:
@@ -153,7 +151,7 @@ class Session:
         except (apsw.Error, UnicodeDecodeError) as error:
             raise storage_error(error) from error
 
-    def read_unless(self, is_late: Callable[[], bool], read: Callable[[], _T]) -> _T | None:
+    def read_unless[T](self, is_late: Callable[[], bool], read: Callable[[], T]) -> T | None:
         """What `read` returns, or None soon after `is_late` returns True.
 
         It must not write: only an interrupted SELECT leaves the transaction as it was.

@@ -7,7 +7,7 @@ number. All imported versions keep their revisions. The calling thread is the st
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -25,9 +25,6 @@ from kvshim.store.exchange.buckets import InvalidEtcdFile
 from kvshim.store.mvcc.loading import Loader
 from kvshim.store.mvcc.records import LeaseRecord
 from kvshim.store.mvcc.store import Store, WriteBatch
-
-_T = TypeVar("_T")
-_M = TypeVar("_M", bound=Message)
 
 OnProgress = Callable[[int], None]
 
@@ -190,7 +187,7 @@ def _compact_revision(meta: dict[bytes, bytes]) -> Revision:
     return Revision(max(found, default=-1))
 
 
-def _parsed(kind: type[_M], value: bytes, what: str) -> _M:
+def _parsed[M: Message](kind: type[M], value: bytes, what: str) -> M:
     try:
         return kind.FromString(value)
     except DecodeError:
@@ -201,9 +198,9 @@ def _row_bytes(row: tuple[bytes, bytes]) -> int:
     return len(row[0]) + len(row[1])
 
 
-def batches(items: Iterable[_T], size_of: Callable[[_T], int]) -> Iterator[list[_T]]:
+def batches[T](items: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
     """Group items into lists that end at `BATCH_ROWS` or `BATCH_BYTES`."""
-    some: list[_T] = []
+    some: list[T] = []
     size = 0
     for item in items:
         some.append(item)

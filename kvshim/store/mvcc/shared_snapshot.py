@@ -8,7 +8,7 @@ nothing since, so it sees what a snapshot of its own would show. Event loop.
 import asyncio
 from collections.abc import Callable
 from time import perf_counter
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.base.errors import StorageError
 from kvshim.store.mvcc.store import ShortSnapshot, Store
@@ -23,8 +23,6 @@ READ_SECONDS_MAX: Final = 0.02
 REST_FACTOR: Final = 4
 REST_SECONDS_MAX: Final = 2.0
 """After such a read, no other is tried for this many times its duration."""
-
-_T = TypeVar("_T")
 
 
 class SharedSnapshot:
@@ -45,7 +43,7 @@ class SharedSnapshot:
         """True if the reads of this iteration have delayed the loop for long enough."""
         return self._end_scheduled and perf_counter() - self._began > ITERATION_SECONDS_MAX
 
-    def read(self, function: Callable[[ReadView], _T]) -> _T:
+    def read[T](self, function: Callable[[ReadView], T]) -> T:
         """What `function` returns for the store's present state. It must not open another read."""
         view = self._view
         if view is None or self._applied_index != self._store.applied_index:
@@ -59,13 +57,13 @@ class SharedSnapshot:
             self._end(error)
             raise
 
-    def try_read(self, function: Callable[[ReadView], _T]) -> _T | None:
+    def try_read[T](self, function: Callable[[ReadView], T]) -> T | None:
         """Like `read`, for one that is short only if its pages are cached. None if they are not."""
         if perf_counter() < self._rests_until:
             return None
         return self.read(lambda view: self._read_in_time(view, function))
 
-    def _read_in_time(self, view: ReadView, function: Callable[[ReadView], _T]) -> _T | None:
+    def _read_in_time[T](self, view: ReadView, function: Callable[[ReadView], T]) -> T | None:
         began = perf_counter()
         self._deadline = began + READ_SECONDS_MAX
         result = view.read_unless(self._is_late, lambda: function(view))

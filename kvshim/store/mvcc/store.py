@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.base.errors import (
     CorruptStore,
@@ -45,8 +45,6 @@ from kvshim.store.mvcc.view import U32, U64, ReadView
 
 __all__ = ["Snapshot", "Store", "WriteBatch", "WriteTxn"]
 
-
-_T = TypeVar("_T")
 
 REVISIONS_SKIPPED: Final = 1_000_000_000
 """More revisions than a restored store can lack, by etcd's manual. `revision_jump` skips at least
@@ -148,13 +146,13 @@ class Store:
         """The current database, for immediate use only."""
         return self._generation.backend
 
-    def copy(self, path: Path, inside: Callable[[ReadView], _T]) -> tuple[int, int, _T]:
+    def copy[T](self, path: Path, inside: Callable[[ReadView], T]) -> tuple[int, int, T]:
         """Write the store as of one moment to a new file. Any thread. Raises `StorageError`.
 
         Returns the applied index and term in it, and what `inside` reads from it.
         """
 
-        def read(session: Session) -> tuple[int, int, _T]:
+        def read(session: Session) -> tuple[int, int, T]:
             return read_store_state(session, inside)
 
         generation = self.enter()
@@ -596,7 +594,7 @@ class WriteBatch(BatchChanges):
         self._session.run(statement, parameters)
 
 
-def read_store_state(session: Session, inside: Callable[[ReadView], _T]) -> tuple[int, int, _T]:
+def read_store_state[T](session: Session, inside: Callable[[ReadView], T]) -> tuple[int, int, T]:
     """The applied index and term of a database that is read in one transaction, and what `inside`
     reads.
     """

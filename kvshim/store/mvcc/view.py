@@ -7,7 +7,7 @@ verifies the rows that it returns, and raises `DamagedRow` (ADR 0008).
 
 import json
 from collections.abc import Callable, Generator, Iterator
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from kvshim.base.errors import (
     CorruptStore,
@@ -76,7 +76,6 @@ U32: Final = (1 << 32) - 1
 U64: Final = 1 << 64
 I64_MAX: Final = (1 << 63) - 1
 
-_T = TypeVar("_T")
 
 _new: Final = tuple.__new__
 
@@ -167,7 +166,7 @@ class ReadView:
         assert row is not None
         return int(row[0])
 
-    def read_unless(self, is_late: Callable[[], bool], read: Callable[[], _T]) -> _T | None:
+    def read_unless[T](self, is_late: Callable[[], bool], read: Callable[[], T]) -> T | None:
         """See `Session.read_unless`."""
         return self._session.read_unless(is_late, read)
 

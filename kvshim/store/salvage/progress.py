@@ -1,12 +1,10 @@
 """Reports how far a salvage is, and ends it when its caller cancels."""
 
 from collections.abc import Iterable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from kvshim.store.salvage.inputs import Hooks
 from kvshim.store.salvage.report import Interrupted
-
-_T = TypeVar("_T")
 
 _PHASE_UNITS: Final = 100
 
@@ -20,7 +18,7 @@ class SalvageProgress:
         self._total = phases * _PHASE_UNITS
         self._finished = self._reported = 0
 
-    def watched(self, items: Iterable[_T]) -> Iterator[_T]:
+    def watched[T](self, items: Iterable[T]) -> Iterator[T]:
         """The items. Raises `Interrupted`."""
         for item in items:
             self.raise_if_cancelled()

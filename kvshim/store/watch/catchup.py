@@ -12,7 +12,7 @@ from concurrent.futures import Executor
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvshim.base.errors import DamagedEvent, RevisionTooLarge
 from kvshim.base.types import EventKind, KeyRange, Revision
@@ -54,7 +54,7 @@ class HistorySlice:
     compacted: list[Watcher]
 
 
-Variant: TypeAlias = tuple[Revision, frozenset[EventKind]]
+type Variant = tuple[Revision, frozenset[EventKind]]
 """Start and excluded kinds: watchers of one range that agree in them get the same events."""
 
 

@@ -8,20 +8,18 @@ There are no locks: an index belongs to its creator (the hub's to the event loop
 
 import random
 from collections.abc import Iterator
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final
 
 from kvshim.base.types import KeyRange
 
-T = TypeVar("T")
-
-Group: TypeAlias = dict[T, None]
+type Group[T] = dict[T, None]
 """The members of one range, in the order in which they were added."""
 
 _PRIORITIES: Final = random.Random()
 """They decide the shape of a tree, and never the order of results."""
 
 
-class _Node(Generic[T]):
+class _Node[T]:
     """A range and its members. An end of None is above all keys."""
 
     __slots__ = ("end", "highest_end", "left", "members", "priority", "right", "start")
@@ -50,7 +48,7 @@ class _Node(Generic[T]):
         self.highest_end = highest
 
 
-class KeyIndex(Generic[T]):
+class KeyIndex[T]:
     """A set of (range, member) pairs. Finds the groups whose ranges contain a key."""
 
     __slots__ = ("_ranges", "_root", "_singles", "_size")
@@ -113,7 +111,7 @@ def _is_lower(end: bytes | None, other: bytes | None) -> bool:
     return end is not None and (other is None or end < other)
 
 
-def _collect(tree: _Node[T] | None, key: bytes, found: list[Group[T]]) -> None:
+def _collect[T](tree: _Node[T] | None, key: bytes, found: list[Group[T]]) -> None:
     """Append the groups of the tree whose range contains the key, in order."""
     while tree is not None and (tree.highest_end is None or key < tree.highest_end):
         if key < tree.start:
@@ -125,7 +123,7 @@ def _collect(tree: _Node[T] | None, key: bytes, found: list[Group[T]]) -> None:
         tree = tree.right
 
 
-def _with(tree: _Node[T] | None, node: _Node[T]) -> _Node[T]:
+def _with[T](tree: _Node[T] | None, node: _Node[T]) -> _Node[T]:
     """Insert a node, rotate it up to its priority, and return the root."""
     if tree is None:
         return node
@@ -152,7 +150,7 @@ def _with(tree: _Node[T] | None, node: _Node[T]) -> _Node[T]:
     return tree
 
 
-def _without(tree: _Node[T] | None, node: _Node[T]) -> _Node[T] | None:
+def _without[T](tree: _Node[T] | None, node: _Node[T]) -> _Node[T] | None:
     """Remove a node of the tree, and return the root."""
     assert tree is not None
     if tree is node:
@@ -166,7 +164,7 @@ def _without(tree: _Node[T] | None, node: _Node[T]) -> _Node[T] | None:
     return tree
 
 
-def _joined(left: _Node[T] | None, right: _Node[T] | None) -> _Node[T] | None:
+def _joined[T](left: _Node[T] | None, right: _Node[T] | None) -> _Node[T] | None:
     """One tree of two. All ranges of `left` precede those of `right`."""
     if left is None:
         return right

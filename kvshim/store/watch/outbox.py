@@ -9,7 +9,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvshim.base.types import Revision
 from kvshim.store.watch.batch import EventBatch
@@ -74,7 +74,7 @@ class Delivery:
 
 _NO_EVENTS: Final = EventBatch(())
 
-Item: TypeAlias = ControlResponse | Delivery
+type Item = ControlResponse | Delivery
 
 
 @dataclass(slots=True)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from itertools import chain
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 
@@ -18,8 +18,6 @@ from tests.support.ports import free_ports
 from tests.support.previous_versions import Previous
 from tests.support.program import KVSHIM
 from tests.support.waiting import Why, wait_until
-
-_T = TypeVar("_T")
 
 
 class Node(Launcher):
@@ -65,7 +63,7 @@ class Node(Launcher):
         replaces = [each for each in line.split() if each.startswith("--replace=")]
         self.start("join", word, *replaces, *urls)
 
-    def ask(self, service: str, request: object, response: type[_T]) -> _T:
+    def ask[T](self, service: str, request: object, response: type[T]) -> T:
         with grpc.insecure_channel(self.target) as channel:
             call = channel.unary_unary(
                 f"/etcdserverpb.{service}",

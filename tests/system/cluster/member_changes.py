@@ -3,7 +3,6 @@
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import grpc
 
@@ -18,7 +17,6 @@ from tests.system.cluster.member import Member
 
 ETCDCTL = REPOSITORY / "build" / "etcdctl"
 PROMOTE_SECONDS_MAX = 30.0
-T = TypeVar("T")
 NOT_YET = {
     "etcdserver: can only promote a learner member which is in sync with leader",
     "etcdserver: unhealthy cluster",
@@ -27,7 +25,7 @@ NOT_YET = {
 """Time for a learner to catch up. etcd also waits 5 s until it trusts a connection."""
 
 
-def retry_while_too_early(call: Callable[[], T]) -> T:
+def retry_while_too_early[T](call: Callable[[], T]) -> T:
     """Repeat a call until the cluster no longer finds it too early. Returns its result."""
 
     def attempt() -> T | None:

@@ -2,14 +2,14 @@
 
 from collections import Counter
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from kvshim.base.errors import KvshimError
 from tests.system.sim.member import Member
 from tests.system.sim.world import World
 
-Steps: TypeAlias = Coroutine[Any, Any, Any]
-Folder: TypeAlias = dict[str, bytes]
+type Steps = Coroutine[Any, Any, Any]
+type Folder = dict[str, bytes]
 
 FAILED = "failed"
 """The reply to a request that timed out or was refused, and the result of steps that raised."""

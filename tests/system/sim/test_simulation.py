@@ -7,7 +7,7 @@ trace; `make soak SEED=<seed> SEEDS=1` repeats it exactly.
 import os
 import re
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
@@ -28,7 +28,7 @@ TINY_SEEDS = 8
 FULL = 2
 """A seed with three voters."""
 
-RecordProperty: TypeAlias = Callable[[str, Any], None]
+type RecordProperty = Callable[[str, Any], None]
 
 
 def marks(done: int) -> list[pytest.MarkDecorator]:

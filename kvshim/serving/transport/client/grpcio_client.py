@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 import grpc
 from google.protobuf.message import Message
@@ -19,8 +19,6 @@ from kvshim.config.url import is_local
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
 from kvshim.serving.transport.client.connect_diagnosis import diagnose
 from raft.paths import read_settings
-
-_M = TypeVar("_M", bound=Message)
 
 CALL_SECONDS_MAX: Final = 30.0
 PAGE_KEYS: Final = 500
@@ -170,13 +168,13 @@ class EtcdSource:
         answer = self._call("Auth/Authenticate", request, rpc_pb2.AuthenticateResponse)
         self._metadata = [("token", answer.token)]
 
-    def _call(self, method: str, request: Message, response: type[_M]) -> _M:
+    def _call[M: Message](self, method: str, request: Message, response: type[M]) -> M:
         call = self._channel.unary_unary(
             f"/etcdserverpb.{method}",
             request_serializer=lambda message: message.SerializeToString(),
             response_deserializer=response.FromString,
         )
-        answer: _M = call(request, timeout=CALL_SECONDS_MAX, metadata=self._metadata)
+        answer: M = call(request, timeout=CALL_SECONDS_MAX, metadata=self._metadata)
         return answer
 
 

@@ -8,15 +8,13 @@ endpoint health` relies on the same.
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import TracebackType
-from typing import Final, Self, TypeAlias, TypeVar
+from typing import Final, Self
 
 import grpc
 from google.protobuf.message import Message
 
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.transport.client.grpcio_client import Credentials, connect_failure, open_channel
-
-_M = TypeVar("_M", bound=Message)
 
 READ_SECONDS_MAX: Final = 2.0
 WRITE_SECONDS_MAX: Final = 5.0
@@ -56,7 +54,7 @@ class Failure:
         return cls(code, text.rpartition(": ")[2] if code is grpc.StatusCode.UNAVAILABLE else text)
 
 
-_Outcomes: TypeAlias = Mapping[str, _M | Failure]
+type _Outcomes[M: Message] = Mapping[str, M | Failure]
 """By endpoint."""
 
 
@@ -191,14 +189,14 @@ class Endpoints:
             for each, why in failures.items()
         }
 
-    def _call(
+    def _call[M: Message](
         self,
         endpoints: Iterable[str],
         method: str,
         request: Message,
-        response: type[_M],
+        response: type[M],
         seconds: float = READ_SECONDS_MAX,
-    ) -> _Outcomes[_M]:
+    ) -> _Outcomes[M]:
         """Call one method at all endpoints at once."""
         calls = {}
         for endpoint in endpoints:
@@ -211,7 +209,7 @@ class Endpoints:
             )
             metadata = self._metadata.get(endpoint, [])
             calls[endpoint] = call.future(request, timeout=seconds, metadata=metadata)
-        outcomes: dict[str, _M | Failure] = {}
+        outcomes: dict[str, M | Failure] = {}
         for endpoint, call in calls.items():
             try:
                 outcomes[endpoint] = call.result()
@@ -222,11 +220,11 @@ class Endpoints:
         return outcomes
 
 
-def _failures(outcomes: _Outcomes[_M]) -> dict[str, Failure]:
+def _failures[M: Message](outcomes: _Outcomes[M]) -> dict[str, Failure]:
     return {each: outcome for each, outcome in outcomes.items() if isinstance(outcome, Failure)}
 
 
-def _answered(outcomes: _Outcomes[_M], endpoint: str) -> _M | None:
+def _answered[M: Message](outcomes: _Outcomes[M], endpoint: str) -> M | None:
     outcome = outcomes.get(endpoint)
     return None if isinstance(outcome, Failure) else outcome
 

@@ -3,7 +3,7 @@
 The two that every call has are plain classes, which are the fastest to make when compiled.
 """
 
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from kvshim.base.errors import RequestError
 from kvshim.limits import Limit
@@ -73,7 +73,7 @@ class Drained(NamedTuple):
     """The client knows that it has to use another server; its further calls are refused."""
 
 
-Event: TypeAlias = (
+type Event = (
     CallOpened
     | MessageReceived
     | HalfClosed

@@ -9,7 +9,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeAlias, assert_never
+from typing import Any, Final, assert_never
 
 from google.protobuf.message import Message
 
@@ -52,7 +52,7 @@ CLIENT_TIMER_SECONDS: Final = 0.05
 
 _OK: Final = Code.OK
 
-LogFailure: TypeAlias = Callable[[str, BaseException], None]
+type LogFailure = Callable[[str, BaseException], None]
 """Called with the path of a method, and an exception that no handler should have let through."""
 
 
