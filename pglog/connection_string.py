@@ -2,7 +2,6 @@
 
 import os
 import re
-import ssl
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
@@ -14,17 +13,11 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from pglog import url_file
 from raft.interface import LogError
-from raft.paths import exists, is_file
+from raft.paths import is_file
 from raft.reread import Reread
+from raft.system_cas import system_bundle
 
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
-
-ROOT_FILES: Final = (
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-)
 
 _URL_FILE: Final = re.compile(rf"(.*)[?&]{url_file.PARAMETER}=([^&]*)")
 
@@ -108,7 +101,8 @@ def _tls_defaults(chosen: Mapping[str, str], environment: Mapping[str, str]) -> 
         wants_system_roots = roots == "system" and mode == "verify-full"
     else:
         wants_system_roots = mode.startswith("verify") and not _has_own_roots()
-    if wants_system_roots and (file := _system_roots()):
+    # libpq's own value "system" would refer to a directory of psycopg's wheel.
+    if wants_system_roots and (file := system_bundle()):
         defaults["sslrootcert"] = file
     return defaults
 
@@ -120,15 +114,6 @@ def uses_service(chosen: Mapping[str, str], environment: Mapping[str, str]) -> b
 def setting(name: str, chosen: Mapping[str, str], environment: Mapping[str, str]) -> str:
     """Return a parameter, falling back to its environment variable."""
     return chosen.get(name, environment.get(f"PG{name.upper()}", ""))
-
-
-def _system_roots() -> str:
-    """Return the file of the system's certificate authorities.
-
-    libpq's own value "system" would refer to a directory of psycopg's wheel.
-    """
-    known = (ssl.get_default_verify_paths().cafile, *ROOT_FILES)
-    return next((file for file in known if file and exists(Path(file))), "")
 
 
 def _has_own_roots() -> bool:

@@ -10,7 +10,6 @@ import json
 import os
 import re
 import signal
-import ssl
 import sys
 import threading
 from collections.abc import Callable, Mapping
@@ -20,6 +19,7 @@ from typing import Any, Final
 
 from kvshim.notifications.heartbeat import HeartbeatUrl
 from kvshim.notifications.named_server import UnclearServer
+from raft.system_cas import system_bundle, system_folder
 
 type _Send = Callable[[], str | None]
 """Returns or raises the failure."""
@@ -76,14 +76,15 @@ def main() -> None:
 
 def _choose_authorities() -> None:
     """Trust the system's CAs, which its operator maintains, or else those that Apprise brings."""
-    files = [ssl.get_default_verify_paths().cafile, "/etc/ssl/certs/ca-certificates.crt"]
-    if found := next((file for file in files if file and os.path.isfile(file)), None):
-        os.environ.setdefault("REQUESTS_CA_BUNDLE", found)
-        os.environ.setdefault("SSL_CERT_FILE", found)
-        return
+    os.environ["SSL_CERT_DIR"] = system_folder()
+    if bundle := system_bundle():
+        os.environ["SSL_CERT_FILE"] = bundle
+        os.environ.setdefault("REQUESTS_CA_BUNDLE", bundle)
     with suppress(ImportError):
         import certifi
 
+        if bundle:
+            certifi.where = lambda: bundle  # some of Apprise's plugins ask only this
         os.environ.setdefault("SSL_CERT_FILE", certifi.where())
 
 

@@ -12,6 +12,7 @@ from typing import Final, cast
 
 from kvshim.pki.certificates import PkiError, fingerprint
 from kvshim.pki.files import Pki
+from raft.system_cas import trust_system
 
 _NO_CHECK_TIME: Final = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which `ssl` has no name."""
@@ -53,7 +54,7 @@ def trust_file(context: ssl.SSLContext, ca_file: Path | str | None) -> None:
     """
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if ca_file is None:
-        context.load_default_certs()
+        trust_system(context)
     else:
         context.load_verify_locations(cafile=ca_file)
 

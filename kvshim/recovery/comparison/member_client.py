@@ -30,6 +30,7 @@ from kvshim.pki.tls_contexts import PeerContexts, probe_context, survey_context,
 from kvshim.serving.transport.tls.peers import peer_credentials
 from raft.core.messages import InstallSnapshot, Message
 from raft.interface import LogError, MemberId
+from raft.system_cas import trust_system
 from raft.transport import (
     CallRefused,
     Formats,
@@ -112,7 +113,7 @@ class MemberClient:
         if (tls := options.client_tls) is not None and setup.peer_cert_file:
             tls.check_hostname = True
             if not setup.peer_ca_file:
-                tls.load_default_certs()
+                trust_system(tls)
         return cls(own, options)
 
 

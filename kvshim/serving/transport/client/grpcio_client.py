@@ -19,6 +19,7 @@ from kvshim.config.url import is_local
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
 from kvshim.serving.transport.client.connect_diagnosis import diagnose
 from raft.paths import read_settings
+from raft.system_cas import system_bundle
 
 CALL_SECONDS_MAX: Final = 30.0
 PAGE_KEYS: Final = 500
@@ -220,12 +221,18 @@ def open_channel(url: str, credentials: Credentials) -> grpc.Channel:
     return grpc.secure_channel(
         address.rstrip("/"),
         grpc.ssl_channel_credentials(
-            _content(credentials.ca_file),
+            _content(credentials.ca_file or _system_ca_file()),
             _content(credentials.key_file),
             _content(credentials.cert_file),
         ),
         options,
     )
+
+
+def _system_ca_file() -> Path:
+    if bundle := system_bundle():
+        return Path(bundle)
+    raise SourceError("this system has no CA bundle: pass --cacert")
 
 
 def _content(path: Path | None) -> bytes | None:

@@ -23,6 +23,7 @@ from kvshim.pki.decoding import decode_file
 from kvshim.pki.served import Served, ServedCertificates
 from raft.paths import exists, read_settings
 from raft.reread import Reread
+from raft.system_cas import system_bundle
 
 _MISMATCHES = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
 """OpenSSL's reasons for a key of another certificate; the last one for a key of another type."""
@@ -125,7 +126,7 @@ def _client_ca(options: TlsOptions) -> bytes | None:
         data = _read(options.trusted_ca_file, "trusted CA file")
         _check_certificates(data, options.trusted_ca_file, "trusted CA file")
         return data
-    system = ssl.get_default_verify_paths().cafile
+    system = system_bundle()
     if system is None:
         raise StartupError(
             "--client-cert-auth requires --trusted-ca-file, because this system has no CA bundle"
