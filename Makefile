@@ -1,5 +1,12 @@
 # Everything runs from .venv at the root; only `make install` installs anything elsewhere.
-PYTHON ?= python3
+# This machine's architecture, and those to build packages for.
+ARCHITECTURE := $(shell dpkg --print-architecture 2> /dev/null || uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
+ARCHITECTURES ?= $(ARCHITECTURE)
+PYTHON_VERSION := $(shell cat .python-version)
+NEWEST_PYTHON_VERSION := 3.15
+# The machine's Python of that version, or else the one that the packages carry.
+FOUND_PYTHON := $(shell python$(PYTHON_VERSION) -c 'import ensurepip' 2> /dev/null && echo python$(PYTHON_VERSION))
+PYTHON ?= $(or $(FOUND_PYTHON),build/python/$(ARCHITECTURE)/bin/python$(PYTHON_VERSION))
 BIN := .venv/bin
 SETUP := .venv/.setup
 CONFORMANCE_SETUP := .venv/.setup-conformance
@@ -12,36 +19,13 @@ PYTEST := $(BIN)/python -m pytest
 PIP_INSTALL := -m pip install --quiet --progress-bar off --disable-pip-version-check
 LOCKED := $(PIP_INSTALL) --require-hashes -r requirements
 UV := build/uv/bin/uv
-COMPILED := build/compiled/.setup
-COMPILED_LIBRARIES := build/compiled/.libraries
-# The C optimisation level for `make wheel`. Packages and releases always use 2.
+# The C optimisation level. Releases always use 2.
 OPTIMIZE ?= 2
-COMPILED_WHEEL := build/dist/.built-O$(OPTIMIZE)
+COMPILED := build/trees/$(ARCHITECTURE).O$(OPTIMIZE)
 PURE_WHEEL := build/pure/.built
 SOURCES := $(shell find kvshim pglog raft -type f ! -path '*/__pycache__/*') pyproject.toml $(wildcard docs/*.md docs/dev/*.md)
-WHEEL_SCRIPTS := $(wildcard scripts/generate_c.py scripts/targets.py scripts/wheel.py)
-COMPILE = $(BIN)/python -m scripts.wheel --wheel build/pure/*.whl $(if $(COMPILERS),--jobs $(COMPILERS))
-# The targets of `make deb` and `make image`; by default, this machine.
-ARCHITECTURE := $(shell dpkg --print-architecture 2> /dev/null || uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
-ARCHITECTURES ?= $(ARCHITECTURE)
-PYTHONS ?= $(patsubst python%,%,$(notdir $(realpath /usr/bin/python3)))
-RELEASE_ARCHITECTURES := amd64 arm64
-RELEASE_PYTHONS := 3.11 3.12 3.13 3.14
-IMAGE_PYTHON := 3.11
-FOREIGN := $(filter-out $(ARCHITECTURE),$(ARCHITECTURES))
-# The compiled wheels for the Pythons $(1) on the architectures $(2); with PURE=1, the pure one.
-compiled = $(foreach python,$(1),$(foreach architecture,$(2),build/wheels/$(python)-$(architecture)/.built))
-packaged = $(if $(filter 1,$(PURE)),$(PURE_WHEEL),$(call compiled,$(1),$(2)))
-PACKAGE = $(if $(filter 1,$(PURE)),--pure) --into build/release --wheel $(^:.built=*.whl)
-ifeq ($(shell id -u),0)
-INSTALL_DIR ?= /opt/kvshim
-COMMAND_DIR ?= /usr/local/bin
-else
-INSTALL_DIR ?= $(HOME)/.local/lib/kvshim
-COMMAND_DIR ?= $(HOME)/.local/bin
-endif
-# With a C compiler, the longer tests and the measurements run the compiled program.
-ifneq ($(shell command -v cc),)
+# Where it can be built, the longer tests and the measurements run the compiled program.
+ifneq ($(and $(shell command -v gcc),$(filter Linux,$(shell uname)),$(filter amd64 arm64,$(ARCHITECTURE))),)
 TESTED := $(COMPILED)
 AS_TESTED := KVSHIM_PROGRAM=build/compiled/bin/kvshim
 endif
@@ -126,7 +110,7 @@ RUN_PARTS = $(PYTHON) scripts/parts.py --make '$(MAKE)' --seed '$(SEED)' $(GIVEN
 .PHONY: help setup run run-cluster fmt lint type proto compatibility lock demo-ha demo-backup demo-install
 .PHONY: clean test test-long conformance test-all test-parts coverage suites users differential
 .PHONY: fuzz soak soak-wal soak-leaks soak-cluster power-cuts operators bad-weeks many versions wheel deb
-.PHONY: image release bench bench-hour bench-ha bench-slow-disks bench-backups programs build/other
+.PHONY: tarball image release bench bench-hour bench-ha bench-slow-disks bench-backups programs build/other
 .PHONY: test/collect test-long/real test-long/simulated conformance/alone conformance/others
 .PHONY: type/linux test/quick test-long/alone test-long/conformance test-long/subject
 .PHONY: ci/alone ci/background ci/conformance ci/conformance-alone ci/real ci/simulated ci/timed
@@ -150,10 +134,9 @@ help-all:
 
 setup: $(SETUP) ## create .venv with kvshim and its development tools
 
-# An existing .venv keeps its Python: creating it again with another one would mix the two.
-$(SETUP): pyproject.toml requirements/dev.txt
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14) and "kvshim needs Python 3.14 or newer: call make with PYTHON=/path/to/python3.14")'
-	[ -x $(BIN)/python -a -x $(BIN)/pip ] || $(PYTHON) -m venv .venv
+$(SETUP): pyproject.toml requirements/dev.txt .python-version | $(if $(filter build/%,$(PYTHON)),build/python/$(ARCHITECTURE).fetched)
+	@$(PYTHON) -V | grep -qF ' $(PYTHON_VERSION).' || { echo 'kvshim needs Python $(PYTHON_VERSION): unset PYTHON, and make finds or fetches it.' >&2; exit 1; }
+	$(BIN)/pip -V 2> /dev/null | grep -qF '(python $(PYTHON_VERSION))' || $(PYTHON) -m venv --clear .venv
 	$(BIN)/python $(LOCKED)/dev.txt
 	$(BIN)/python $(PIP_INSTALL) --no-deps --no-build-isolation -e .
 	$(BIN)/python -m compileall -q kvshim pglog raft
@@ -209,11 +192,11 @@ docs: $(DOCS_SETUP) ## build the manual as a site with a search, in build/site; 
 	rm -rf build/site
 	$(BIN)/python -m sphinx -q -W -E -c docs/site -d build/site-cache . build/site
 
-lock: $(UV) ## update the pinned dependency versions in requirements/
-	build/uv/bin/python scripts/lock.py
+lock: $(SETUP) $(UV) ## update the pinned versions of Python, OpenSSL and all libraries, in requirements/
+	$(BIN)/python -m scripts.lock
 
-$(UV):
-	$(PYTHON) -m venv build/uv
+$(UV): | $(SETUP)
+	$(BIN)/python -m venv --clear build/uv
 	build/uv/bin/python $(PIP_INSTALL) 'uv>=0.14,<0.15'
 
 demo-ha: $(SETUP) ## demo: form a three-node cluster, then kill and restart its leader under load
@@ -294,22 +277,13 @@ build/other: $(PURE_WHEEL)
 
 programs/python: build/newest/.setup
 
-build/newest/.setup: build/pythons/$(lastword $(TESTED_PYTHONS))/.setup $(PURE_WHEEL) requirements/kvshim.txt
-	$(call INSTALL_PURE,$(<D)/bin/python,$(@D))
-	@touch $@
-
-define INSTALL_PURE
-rm -rf $(2)
-$(1) -m venv $(2)
-$(2)/bin/python $(LOCKED)/kvshim.txt
-$(2)/bin/python $(PIP_INSTALL) --no-deps build/pure/kvshim-*.whl
-endef
-
-# The build's name excludes free-threaded Pythons.
-build/pythons/%/.setup:
+# For CI's smoke test. The build's name excludes free-threaded Pythons.
+build/newest/.setup: $(PURE_WHEEL) requirements/kvshim.txt
 	rm -rf $(@D)
-	micromamba create --quiet --yes --no-pyc --override-channels --channel conda-forge \
-		'python=$*.*=*_$(if $(filter 3.12,$*),cpython,cp$(subst .,,$*))' --prefix '$(abspath $(@D))'
+	micromamba create --quiet --yes --no-pyc --override-channels --channel conda-forge --prefix '$(abspath $(@D))' \
+		pip 'python=$(NEWEST_PYTHON_VERSION).*=*_cp$(subst .,,$(NEWEST_PYTHON_VERSION))'
+	$(@D)/bin/python $(LOCKED)/kvshim.txt --root-user-action=ignore
+	$(@D)/bin/python $(PIP_INSTALL) --root-user-action=ignore --no-deps build/pure/kvshim-*.whl
 	@touch $@
 
 conformance: $(CONFORMANCE_SETUP) ## test with real etcd, etcdctl and kube-apiserver (needs Go)
@@ -398,13 +372,6 @@ part/simulation: $(SETUP)
 
 $(addprefix part/,$(CLUSTER_PARTS) databases packages): part/%: $(SETUP) $(TESTED)
 	$(call in_turn,$(AS_TESTED) $(PYTEST) tests,nightly(part="$*"))
-
-part/wheels: $(call compiled,$(RELEASE_PYTHONS),amd64)
-part/arm64: $(call compiled,$(RELEASE_PYTHONS),arm64)
-part/debian: $(call compiled,3.11 3.13,amd64)
-part/debian-arm64: $(call compiled,3.11 3.13,arm64)
-part/wheels part/debian part/arm64 part/debian-arm64: part/%: $(SETUP)
-	$(PYTEST) tests -m 'nightly(part="$*")' -q
 
 part/weeks: $(SETUP) $(if $(HAS_GO),programs/weeks) $(TESTED)
 	$(AS_TESTED) $(PYTEST) tests -m 'nightly(part="weeks")' -n $(JOBS) -q
@@ -542,56 +509,44 @@ endef
 
 ##@ Build and measure
 
-wheel: $(COMPILED) ## compile the hot path and build a wheel, in build/dist (3 minutes, needs gcc and Python's headers)
+# The files $(1), with each architecture in place of %.
+for_each = $(patsubst %,$(1),$(sort $(ARCHITECTURE) $(ARCHITECTURES)))
 
-$(COMPILED): $(COMPILED_WHEEL) $(COMPILED_LIBRARIES)
-	build/compiled/bin/python $(PIP_INSTALL) --no-deps --force-reinstall build/dist/kvshim-*.whl
-	@touch $@
+$(call for_each,build/python/%.fetched): build/python/%.fetched: requirements/python.txt | build/fetch/.setup
+	build/fetch/bin/python -m scripts.conda $* build/python/$* && touch $@
+
+build/fetch/.setup: requirements/fetch.txt
+	$(or $(FOUND_PYTHON),python3) -m venv --clear $(@D) && $(@D)/bin/python $(LOCKED)/fetch.txt && touch $@
 
 # Built from the source package, to verify that the source package is complete.
 $(PURE_WHEEL): $(SETUP) $(SOURCES)
-	rm -rf $(@D)
-	$(BIN)/python -m build --quiet --no-isolation --outdir $(@D)
-	@touch $@
+	rm -rf $(@D) && $(BIN)/python -m build --quiet --no-isolation --outdir $(@D) && touch $@
 
-$(COMPILED_WHEEL): $(PURE_WHEEL) $(WHEEL_SCRIPTS)
-	rm -rf $(@D)
-	$(if $(filter-out 2,$(OPTIMIZE)),CFLAGS=-O$(OPTIMIZE) )$(COMPILE) --into $(@D)
-	@touch $@
+$(call for_each,build/runtimes/%.built): build/runtimes/%.built: build/python/%.fetched requirements/kvshim.txt scripts/tree.py scripts/bytecode.py | $(SETUP)
+	$(BIN)/python -X no_debug_ranges -m scripts.tree runtime $* build/runtimes/$* && touch $@
 
-build/wheels/%/.built: $(PURE_WHEEL) $(WHEEL_SCRIPTS)
-	rm -rf $(@D)
-	$(COMPILE) --target $* --into $(@D)
-	@touch $@
+$(call for_each,build/trees/%.O$(OPTIMIZE)): build/trees/%.O$(OPTIMIZE): build/runtimes/%.built $(PURE_WHEEL) scripts/wheel.py scripts/generate_c.py
+	rm -rf build/wheels/$* build/trees/$*.O*
+	CFLAGS=-O$(OPTIMIZE) $(BIN)/python -m scripts.wheel --architecture $* $(if $(COMPILERS),--jobs $(COMPILERS)) --wheel build/pure/*.whl --into build/wheels/$*
+	$(BIN)/python -X no_debug_ranges -m scripts.tree program $* build/trees/$* build/runtimes/$* build/wheels/$*/*.whl
+	rm -rf build/compiled && ln -s trees/$(ARCHITECTURE) build/compiled && touch $@
 
-$(COMPILED_LIBRARIES): $(SETUP) requirements/kvshim.txt
-	rm -rf build/compiled
-	$(BIN)/python -m venv build/compiled
-	build/compiled/bin/python $(LOCKED)/kvshim.txt
-	@touch $@
+wheel: $(COMPILED) ## compile kvshim, and put it with its Python into build/compiled (5 minutes; needs gcc)
 
-install: $(COMPILED_WHEEL) ## compile and install kvshim, in ~/.local or as root in /opt
-	umask 022 && $(BIN)/python -m venv '$(INSTALL_DIR)'
-	umask 022 && '$(INSTALL_DIR)/bin/python' $(LOCKED)/kvshim.txt
-	umask 022 && '$(INSTALL_DIR)/bin/python' $(PIP_INSTALL) --no-deps --force-reinstall build/dist/kvshim-*.whl
-	mkdir -p '$(COMMAND_DIR)' && ln -sf "$$(cd '$(INSTALL_DIR)' && pwd)/bin/kvshim" '$(COMMAND_DIR)/kvshim'
-	'$(COMMAND_DIR)/kvshim' version
-	@[ "$$(command -v kvshim)" -ef '$(COMMAND_DIR)/kvshim' ] || echo 'To run it as kvshim, put $(COMMAND_DIR) first in PATH.'
+install: $(COMPILED) ## compile and install kvshim, in ~/.local or as root in /opt
+	deploy/tarball/install build/trees/$(ARCHITECTURE)
 
-deb: $(call packaged,$(PYTHONS),$(ARCHITECTURES)) ## build the Debian package, in build/release
-	$(if $(PYTHONS),,$(error /usr/bin/python3 does not exist: name the package's Pythons, as in PYTHONS='3.11 3.13'))
-	for architecture in $(ARCHITECTURES); do \
-		$(BIN)/python -m scripts.deb --architecture $$architecture --python $(PYTHONS) $(PACKAGE) || exit; \
-	done
+deb: ## build the Debian package, in build/release; for another machine, pass ARCHITECTURES=arm64
+tarball: ## build the tarball for any Linux, likewise
+image: ## build the container images, likewise (needs mmdebstrap and Go)
+deb tarball image: $(ARCHITECTURES:%=build/trees/%.O$(OPTIMIZE))
+	mkdir -p build/release
+	for each in $(ARCHITECTURES); do $(BIN)/python -m scripts.$@ $$each build/trees/$$each build/release || exit; done
 
-image: $(call packaged,$(IMAGE_PYTHON),$(ARCHITECTURE) $(FOREIGN)) ## build the container images (needs mmdebstrap and Go)
-	$(BIN)/python -m scripts.image $(if $(FOREIGN),,--native) $(PACKAGE)
-
-release: $(call compiled,$(RELEASE_PYTHONS),$(RELEASE_ARCHITECTURES)) ## build all release files, with checksums, in build/release (half an hour)
-	rm -rf build/release
-	$(BIN)/python -m build --quiet --no-isolation --outdir build/release
-	cp $(^:.built=*.whl) requirements/kvshim.txt build/release
-	$(MAKE) --no-print-directory deb image PURE= PYTHONS='$(RELEASE_PYTHONS)' ARCHITECTURES='$(RELEASE_ARCHITECTURES)'
+release: ## build all release files, with checksums, in build/release (needs the cross-compiler too)
+	rm -rf build/release build/pure
+	$(MAKE) --no-print-directory deb tarball image ARCHITECTURES='amd64 arm64' OPTIMIZE=2
+	cp build/pure/kvshim-* build/wheels/amd64/*.whl build/wheels/arm64/*.whl requirements/kvshim.txt build/release
 	cd build/release && sha256sum * > SHA256SUMS
 
 bench: $(SETUP) $(TESTED) ## benchmark against etcd (40 minutes; needs micromamba)

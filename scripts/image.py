@@ -1,14 +1,12 @@
-#!/usr/bin/env python3
 """Builds the container images `kvshim` and `kvshim/etcd`: one archive for each architecture.
 
-    python -m scripts.image --wheel build/dist/kvshim-....whl --into build/release
+    python -m scripts.image arm64 build/trees/arm64 build/release
 
-`make image` calls this script. mmdebstrap unpacks Debian's Python, pip adds the locked libraries,
-and Go builds etcd's tools. The build needs no container engine and no image registry, and runs no
-foreign code.
+`make image` calls this script. mmdebstrap unpacks Debian's glibc and CAs, and Go builds etcd's
+tools. The build needs no container engine and no image registry, and runs no foreign code.
 """
 
-import argparse
+import os
 import shutil
 import sys
 import tempfile
@@ -17,22 +15,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from scripts import etcd_tools
-from scripts.deb import LAUNCHER, ROOT, install, output, version_of, wheel_for
+from scripts import etcd_tools, tree
+from scripts.deb import PREFIX
 from scripts.oci import Image, Layer, write_archive, write_layer
-from scripts.targets import MACHINES, Target, require, run
+from scripts.targets import ROOT, output, require, run
 
-SUITE: Final = "bookworm"
-PYTHON: Final = "3.11"
-"""The version in Debian 12, which kvshim's compiled wheel is for."""
-
-PACKAGES: Final = (
-    "base-files",
-    "ca-certificates",
-    f"libpython{PYTHON}-stdlib",
-    "libstdc++6",  # wheels expect it on every system
-    f"python{PYTHON}-minimal",
-)
+SUITE: Final = "trixie"
+PACKAGES: Final = ("base-files", "ca-certificates", "libstdc++6")
 
 ARCHIVES: Final = "var/cache/apt/archives"
 
@@ -40,19 +29,17 @@ KEPT: Final = (
     "./etc/debian_version",
     "./etc/os-release",
     "./lib*",
-    f"./usr/bin/python{PYTHON}",
     "./usr/lib/os-release",
-    f"./usr/lib/python{PYTHON}",
-    "./usr/lib/*-linux-gnu",
+    "./usr/lib*/*-linux-*",
     "./usr/share/ca-certificates",
     "./usr/share/doc/*/copyright",
     f"./{ARCHIVES}/*.deb",
 )
 """Files to keep from the packages, and the packages themselves. There is no shell."""
 
-DROPPED: Final = ("./lib/systemd", "./lib/udev", "*/gconv", "*/perl*", "*/pydoc_data", "*/test")
+DROPPED: Final = ("*/gconv", "*/perl*", "*/libssl*", "*/libcrypto*", "*/engines-*", "*/ossl-*")
+"""The tree has its own OpenSSL."""
 
-LIBRARIES: Final = "usr/lib/kvshim"
 CERTIFICATES: Final = "etc/ssl/certs/ca-certificates.crt"
 """Public CA certificates for object stores, at the paths where libraries look for them."""
 
@@ -63,39 +50,17 @@ USER_ID: Final = 65532
 """As in deploy/image/etc/passwd. It is a number so that Kubernetes can see that it is not root."""
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--wheel", type=Path, nargs="+", required=True, help="of one version")
-    parser.add_argument(
-        "--native", action="store_true", help="only for this machine's architecture"
-    )
-    parser.add_argument("--pure", action="store_true", help="take the uncompiled wheel")
-    parser.add_argument("--into", type=Path, required=True)
-    wanted = parser.parse_args()
-    for wheel in wanted.wheel:
-        if not wheel.is_file():
-            parser.error(f"there is no {wheel}")
-    native = Target.running().architecture
-    if native not in MACHINES:
-        raise SystemExit(f"image: this machine must be one of {', '.join(MACHINES)}")
-    others = [] if wanted.native else [name for name in MACHINES if name != native]
-    wheels = {
-        name: wheel_for(Target(PYTHON, name), wanted.wheel, pure=wanted.pure)
-        for name in (native, *others)
-    }
+def main(architecture: str, folder: str, into: str) -> None:
+    os.umask(0o022)
     require("mmdebstrap", "to unpack Debian", "apt install mmdebstrap debian-archive-keyring")
     require("go", "to build etcdctl and etcdutl", "install Go 1.27 or newer")
-    wanted.into.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as draft:
-        for architecture, wheel in wheels.items():
-            root, tools = Path(draft, architecture), Path(draft, f"{architecture}-tools")
-            etcd_tools.install(architecture, tools)
-            unpack_debian(architecture, root)
-            install(Target(PYTHON, architecture), wheel, root / LIBRARIES)
-            place_files(root)
-            compile_python(root, Path(draft, native))
-            pack(root, tools, architecture, version_of(wheel), wanted.into)
-    return 0
+        root, tools = Path(draft, "root"), Path(draft, "tools")
+        etcd_tools.install(architecture, tools)
+        unpack_debian(architecture, root)
+        installed = tree.copy(Path(folder), root, PREFIX)
+        place_files(root)
+        pack(root, tools, architecture, tree.version_of(installed), Path(into))
 
 
 def unpack_debian(architecture: str, root: Path) -> None:
@@ -132,10 +97,9 @@ def place_files(root: Path) -> None:
     bundle.parent.mkdir(parents=True)
     bundle.write_text("".join(each.read_text() for each in sorted(authorities.rglob("*.crt"))))
     shutil.rmtree(authorities)
-    programs = root / "usr/bin"
-    (programs / "python3").symlink_to(f"python{PYTHON}")
-    (programs / "kvshim").write_text(LAUNCHER)
-    (programs / "kvshim").chmod(0o755)
+    (root / "usr/bin").mkdir()
+    for name in ("kvshim", "python3"):  # health checks and the manual's steps use python3
+        (root / "usr/bin" / name).symlink_to(f"../lib/kvshim/bin/{name}")
     as_etcd = root / "usr/local/bin/etcd"  # where images of etcd have it
     as_etcd.parent.mkdir(parents=True)
     as_etcd.symlink_to("/usr/bin/kvshim")
@@ -145,24 +109,13 @@ def place_files(root: Path) -> None:
     (root / "tmp").chmod(0o1777)
 
 
-def compile_python(root: Path, native: Path) -> None:
-    """Compile with the image's Python for this machine: bytecode is the same on all."""
-    folders = [next(native.glob(f"{place}/*-linux-gnu")) for place in ("lib", "usr/lib")]
-    loader = next(folders[0].glob("ld-linux-*.so.*"))
-    python = [str(loader), "--library-path", ":".join(map(str, folders))]
-    python += [str(native / f"usr/bin/python{PYTHON}"), "-IB", "-m", "compileall", "-q"]
-    # The bytecode is never compared with the source, whose modification time is not kept.
-    how = ["--invalidation-mode=unchecked-hash", "-s", str(root), "-p", "/"]
-    run(*python, *how, str(root / "usr/lib"))
-
-
 def pack(root: Path, tools: Path, architecture: str, version: str, into: Path) -> None:
     """Write the archive. kvshim has a layer of its own, so most upgrades transfer only that."""
     everything = set(root.rglob("*"))
     program = {
         path
-        for name in ("kvshim", "pglog", "raft", "kvshim-*.dist-info", "*__mypyc.*.so")
-        for top in (root / LIBRARIES).glob(name)
+        for name in (*tree.OURS, "kvshim-*.dist-info", "*__mypyc.*.so")
+        for top in (root / PREFIX / tree.PACKAGES).glob(name)
         for path in (top, *top.rglob("*"))
     }
     owners = {DATA: USER_ID, BACKUPS: USER_ID}
@@ -203,4 +156,4 @@ def images(version: str, layers: Sequence[Layer], tools: Layer) -> list[Image]:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main(*sys.argv[1:])

@@ -1,19 +1,20 @@
-#!/usr/bin/env python3
 """Renews the lock files in `requirements/`: what `make` installs, with the hashes of each package.
 
-`make lock` calls this script from a virtual environment with uv. Installing from the files needs
-only pip. The files hold the newest versions that pyproject.toml allows, one set for every supported
-Python and machine. If a package has no wheel for one of them, the script names it and writes
-nothing.
+`make lock` calls this script. Installing from the files needs only pip. They hold the newest
+versions that pyproject.toml allows, one set for all machines. If a package has no wheel for one
+architecture, the script names it and writes nothing. python.txt locks the interpreter and OpenSSL.
 """
 
+import asyncio
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
-UV = Path(sys.prefix) / "bin" / "uv"
+from scripts import conda
+from scripts.targets import GLIBC_MINOR, MACHINES, PYTHON, ROOT
+
+UV = ROOT / "build/uv/bin/uv"
 FOLDER = Path("requirements")
 
 FILES = {
@@ -25,42 +26,42 @@ FILES = {
 }
 """The extras of each file. The other files take the versions of the first one."""
 
-PYTHONS = ("3.14",)
-MACHINES = ("x86_64", "aarch64")
+FETCH = "fetch"
+"""The group of dependencies with which `scripts.conda` runs before there is a `.venv`."""
 
 
 def main() -> int:
     with tempfile.TemporaryDirectory() as draft:
         files = [Path(draft) / f"{name}.txt" for name in FILES]
         for file, extras in zip(files, FILES.values(), strict=True):
-            resolve(file, extras, files[0])
+            resolve(file, files[0], "pyproject.toml", *(f"--extra={extra}" for extra in extras))
+        files.append(Path(draft) / f"{FETCH}.txt")
+        resolve(files[-1], files[0], f"--group={FETCH}")
         for file in files:
-            for python in PYTHONS:
-                for machine in MACHINES:
-                    need_wheels(file, python, machine)
+            for machine in MACHINES.values():
+                need_wheels(file, machine)
+        conda.LOCK_FILE.write_text(asyncio.run(conda.resolve(PYTHON, f"2.{GLIBC_MINOR}")))
         for file in files:
             (ROOT / FOLDER / file.name).write_text(file.read_text())
     return 0
 
 
-def resolve(file: Path, extras: tuple[str, ...], first: Path) -> None:
+def resolve(file: Path, first: Path, *wanted: str) -> None:
     """Write one lock file."""
-    options = [f"--extra={extra}" for extra in extras]
-    if file != first:
-        options.append(f"--constraints={first}")
     compile_requirements(
-        "pyproject.toml",
-        *("--universal", f"--python-version={PYTHONS[0]}", "--generate-hashes", "--no-annotate"),
+        *wanted,
+        *("--universal", f"--python-version={PYTHON}", "--generate-hashes", "--no-annotate"),
         *("--custom-compile-command=make lock", f"--output-file={file}"),
-        *options,
+        *([] if file == first else [f"--constraints={first}"]),
     )
 
 
-def need_wheels(file: Path, python: str, machine: str) -> None:
-    """Fail if a package has no wheel for this Python and machine."""
+def need_wheels(file: Path, machine: str) -> None:
+    """Fail if a package has no wheel for this machine."""
     compile_requirements(
         str(file),
-        *(f"--python-version={python}", f"--python-platform={machine}-unknown-linux-gnu"),
+        f"--python-version={PYTHON}",
+        f"--python-platform={machine}-manylinux_2_{GLIBC_MINOR}",
         *("--no-deps", "--only-binary=:all:", "--output-file=/dev/null"),
     )
 

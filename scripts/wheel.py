@@ -1,6 +1,6 @@
-"""Makes a compiled wheel from the pure one, for one version of Python and one architecture.
+"""Makes a compiled wheel from the pure one, for one architecture.
 
-    python -m scripts.wheel --wheel kvshim-...-none-any.whl --target 3.12-arm64 --into FOLDER
+    python -m scripts.wheel --wheel kvshim-...-none-any.whl --architecture arm64 --into FOLDER
 
 The Makefile calls this script; docs/adr/0034-packages.md has the design. Object files are kept in
 build/objects under the digest of what they were made from, so a change outside the compiled
@@ -18,7 +18,6 @@ import re
 import shlex
 import subprocess
 import sys
-import sysconfig
 import tempfile
 import tomllib
 import zipfile
@@ -27,22 +26,17 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from scripts.lock import ROOT
-from scripts.targets import Target, compiler, headers, require, run
+from scripts.targets import MACHINES, PYTHON, ROOT, compiler, fetched_python, output, run
 
 OBJECTS: Final = ROOT / "build/objects"
+ABI: Final = PYTHON.replace(".", "")
 
 FLAGS: Final = (
     *("-fPIC", "-DNDEBUG", "-fwrapv", "-fstack-protector-strong"),  # as Debian builds extensions
     "-Werror=implicit-function-declaration",
 )
 
-# Linking libm would bind its newest symbols, and so a newer glibc. Python has loaded it already.
-LINK: Final = (
-    ("-bundle", "-undefined", "dynamic_lookup") if sys.platform == "darwin" else ("-shared",)
-)
-
-LINK_SHIM: Final = ("-Wl,-z,noseparate-code,-z,norelro",) if sys.platform == "linux" else ()
+LINK_SHIM: Final = "-Wl,-z,noseparate-code,-z,norelro"
 """A module's own extension only calls the shared one, once. So it takes two pages, not five."""
 
 GLIBC_MINOR_MIN: Final = 17
@@ -57,26 +51,23 @@ ZIP_DATE: Final = (2020, 2, 2, 0, 0, 0)
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--wheel", type=Path, required=True, help="the pure wheel")
-    parser.add_argument(
-        "--target", type=Target.parse, default=Target.running(), help="by default, this Python"
-    )
+    parser.add_argument("--architecture", choices=MACHINES, required=True)
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="compilers at a time")
     parser.add_argument("--into", type=Path, required=True)
     wanted = parser.parse_args()
     if not (wanted.wheel.name.endswith("-py3-none-any.whl") and wanted.wheel.is_file()):
         parser.error(f"{wanted.wheel} is not a pure wheel")
-    target = wanted.target
-    command = [*compiler(target), f"-I{headers(target)}", *FLAGS]
-    print(f"{target}: compiling, which takes about 5 minutes of CPU the first time", flush=True)
+    architecture = wanted.architecture
+    print(f"{architecture}: compiling, which takes 5 minutes of CPU the first time", flush=True)
     with tempfile.TemporaryDirectory() as draft:
         tree = Path(draft, "tree")
         with zipfile.ZipFile(wanted.wheel) as pure:
             pure.extractall(tree)
-        add_extensions(tree, target, command, wanted.jobs)
-        tag = f"{target.tag}-{target.tag}-{platform_tag(target, sorted(tree.rglob('*.so')))}"
+        add_extensions(tree, architecture, wanted.jobs)
+        tag = f"cp{ABI}-cp{ABI}-{platform_tag(architecture, sorted(tree.rglob('*.so')))}"
         wheel = wanted.into / wanted.wheel.name.replace("py3-none-any", tag)
         write_wheel(tree, tag, wheel)
-    print(f"{target}: {wheel}")
+    print(f"{architecture}: {wheel}")
     return 0
 
 
@@ -93,21 +84,24 @@ def compiled_modules(tree: Path) -> list[Path]:
     return sorted(found)
 
 
-def add_extensions(tree: Path, target: Target, command: Sequence[str], jobs: int) -> None:
+def add_extensions(tree: Path, architecture: str, jobs: int) -> None:
     """Compile the modules of an unpacked wheel, and put the extensions beside them."""
+    suffix = f".cpython-{ABI}-{MACHINES[architecture]}-linux-gnu.so"
     modules = [path.relative_to(tree) for path in compiled_modules(tree)]
     generate = [sys.executable, "-BP", ROOT / "scripts/generate_c.py"]
     # With relative paths, neither the digests nor the extensions depend on the temporary folder.
-    generate += [target.python, target.extension_suffix, "../c", *modules]
+    generate += [PYTHON, suffix, "../c", *modules]
     done = subprocess.run(generate, cwd=tree, stdout=subprocess.PIPE, text=True, check=False)
     if done.returncode:
-        raise SystemExit(f"{done.stdout}mypyc failed for {target}")
+        raise SystemExit(f"{done.stdout}mypyc failed for {architecture}")
     plan = json.loads((tree / "../c/plan.json").read_text())
-    command = [*command, *plan["flags"], *shlex.split(os.environ.get("CFLAGS", ""))]
+    headers = fetched_python(architecture) / f"include/python{PYTHON}"
+    command = [*compiler(architecture), f"-I{headers}", *FLAGS, *plan["flags"]]
+    command += shlex.split(os.environ.get("CFLAGS", ""))
     extensions: Mapping[str, list[str]] = plan["extensions"]
     sources = [source for each in extensions.values() for source in each]
 
-    kept = OBJECTS / str(target)
+    kept = OBJECTS / architecture
     kept.mkdir(parents=True, exist_ok=True)
     common = digest_of_setting(command, tree, sources)
     objects = {
@@ -122,13 +116,14 @@ def add_extensions(tree: Path, target: Target, command: Sequence[str], jobs: int
             unfinished.rename(objects[source])
 
     def link(module: str) -> None:
-        extension = module.replace(".", "/") + target.extension_suffix
+        extension = module.replace(".", "/") + suffix
         inputs = [objects[source] for source in extensions[module]]
-        flags = LINK if module.endswith("__mypyc") else (*LINK, *LINK_SHIM)
-        run(*compiler(target), *flags, *inputs, "-o", extension, folder=tree)
+        # Linking libm would bind its newest symbols, and so a newer glibc. Python has loaded it.
+        flags = ["-shared"] if module.endswith("__mypyc") else ["-shared", LINK_SHIM]
+        run(*compiler(architecture), *flags, *inputs, "-o", extension, folder=tree)
 
-    # `make -j` may build this target for two folders at once.
-    with kept.with_name(f"{target}.lock").open("w") as lock, ThreadPoolExecutor(jobs) as pool:
+    # `make -j` may build this architecture for two folders at once.
+    with kept.with_name(f"{architecture}.lock").open("w") as lock, ThreadPoolExecutor(jobs) as pool:
         fcntl.flock(lock, fcntl.LOCK_EX)
         for outdated in set(kept.iterdir()) - set(objects.values()):
             outdated.unlink()
@@ -149,24 +144,17 @@ def digest_of_setting(command: Sequence[str], tree: Path, sources: Sequence[str]
     return digest.digest()
 
 
-def platform_tag(target: Target, extensions: Iterable[Path]) -> str:
+def platform_tag(architecture: str, extensions: Iterable[Path]) -> str:
     """The oldest manylinux on which the extensions load, or else the tag of this machine."""
-    if sys.platform != "linux":
-        return re.sub(r"[-.]", "_", sysconfig.get_platform())
-    require("readelf", "to find the wheel's platform tag", "apt install binutils")
-    listing = subprocess.check_output(
-        ["readelf", "--wide", "--dynamic", "--version-info", *extensions],
-        env=os.environ | {"LC_ALL": "C"},
-        text=True,
-    )
+    listing = output("readelf", "--wide", "--dynamic", "--version-info", *extensions)
     libraries = re.findall(r"\(NEEDED\).*\[(.+)\]", listing)
     versions = [
         re.fullmatch(r"GLIBC_2\.(\d+)[.\d]*", v) for v in re.findall(r"Name: (\S+)", listing)
     ]
     if not (all(map(GLIBC_LIBRARIES.fullmatch, libraries)) and all(versions)):
-        return f"linux_{target.machine}"
+        return f"linux_{MACHINES[architecture]}"
     minor = max([GLIBC_MINOR_MIN, *(int(version[1]) for version in versions if version)])
-    return f"manylinux_2_{minor}_{target.machine}"
+    return f"manylinux_2_{minor}_{MACHINES[architecture]}"
 
 
 def write_wheel(tree: Path, tag: str, wheel: Path) -> None:

@@ -17,8 +17,7 @@ _NAME_BYTES_MAX: Final = 15
 def python_replaced() -> str:
     """A message if this process's Python has been removed or replaced by another; else empty.
 
-    That explains a child or an import that fails. It is no failure by itself: the Debian package
-    has libraries for several versions.
+    That explains a child or an import that fails. It is no failure by itself.
     """
     if os.path.realpath(sys.executable) == _OWN_PYTHON and os.path.exists(_OWN_PYTHON):
         return ""

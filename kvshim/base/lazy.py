@@ -28,9 +28,6 @@ EXTRAS: Final = {
 }
 """The optional dependencies, as in pyproject.toml."""
 
-_PACKAGED: Final = Path("/usr/lib/kvshim")
-"""Where the Debian package and the images install kvshim, with all optional libraries."""
-
 
 class LazyModule:
     """A proxy for a module, which imports it on first use. Any thread."""
@@ -66,7 +63,7 @@ def install_advice(extra: Literal["backup", "dqlite", "notify", "postgres"]) -> 
     The command names the libraries and not `kvshim[extra]`: that name is not ours on PyPI.
     """
     home = Path(__file__).parents[2]
-    if home == _PACKAGED:
+    if Path(sys.prefix, "share/licenses/kvshim").is_dir():  # only our packages have that folder
         return "reinstall kvshim's package or image, which includes it"
     pip: tuple[str, ...] = (sys.executable, "-m", "pip", "install")
     if any(file.read_text().strip() == "uv" for file in home.glob("kvshim-*.dist-info/INSTALLER")):

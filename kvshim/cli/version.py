@@ -5,6 +5,7 @@ says which data the program opens, and which members it works with (docs/upgradi
 """
 
 import platform
+import ssl
 from collections.abc import Iterator, Sequence
 from importlib.metadata import version
 
@@ -28,6 +29,7 @@ def lines() -> Iterator[str]:
     yield f"etcd Version: {ETCD_VERSION}"
     yield f"etcd API Version: {ETCD_VERSION}"
     yield f"Python Version: {platform.python_version()}"
+    yield f"OpenSSL Version: {ssl.OPENSSL_VERSION.split()[1]}"
     yield f"Compiled: {'yes' if is_compiled() else 'no'}"
     yield f"apsw (SQLite) Version: {version('apsw')}"
     yield f"OS/Arch: {platform.system().lower()}/{platform.machine()}"

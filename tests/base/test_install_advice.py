@@ -6,6 +6,7 @@ import tomllib
 from pathlib import Path
 
 from kvshim.base import lazy
+from scripts import tree
 
 ROOT = Path(__file__).parents[2]
 
@@ -25,6 +26,7 @@ def test_advice_uses_uv_where_uv_installed_kvshim(tmp_path, monkeypatch):
     assert shlex.split(lazy.install_advice("backup"))[1:4] == ["uv", "pip", "install"]
 
 
-def test_advice_for_the_debian_package_does_not_use_pip(monkeypatch):
-    monkeypatch.setattr(lazy, "__file__", "/usr/lib/kvshim/kvshim/base/lazy.py")
+def test_advice_for_a_package_does_not_use_pip(tmp_path, monkeypatch):
+    (tmp_path / tree.LICENCES / "kvshim").mkdir(parents=True)
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
     assert "pip" not in lazy.install_advice("postgres")

@@ -1,0 +1,56 @@
+"""Writes the bytecode of a package's tree, which is the same on all architectures.
+
+The service cannot write it, and would otherwise compile its modules at each start.
+"""
+
+import ast
+import importlib.util
+import marshal
+import warnings
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Final
+
+UNCHECKED: Final = b"\1\0\0\0"
+"""The flags of bytecode that is used without a look at its source (PEP 552)."""
+
+
+def write(tree: Path, folders: Iterable[Path], edit: Callable[[ast.Module], None]) -> None:
+    """Compile the folders' modules. Python corrects their paths when it loads them."""
+    for file in (file for folder in folders for file in folder.rglob("*.py")):
+        source, name = file.read_bytes(), str(file.relative_to(tree))
+        with warnings.catch_warnings(action="ignore", category=SyntaxWarning):
+            module = ast.parse(source, name)
+            edit(module)
+            code = compile(module, name, "exec", dont_inherit=True)
+        cached = Path(importlib.util.cache_from_source(file))
+        cached.parent.mkdir(exist_ok=True)
+        header = importlib.util.MAGIC_NUMBER + UNCHECKED + importlib.util.source_hash(source)
+        cached.write_bytes(header + marshal.dumps(code))
+
+
+def unchanged(_: ast.Module) -> None:
+    """For libraries, which may read their annotations and docstrings."""
+
+
+def lean(module: ast.Module) -> None:
+    """Drop the annotations and docstrings of functions, which no code of ours reads.
+
+    Python keeps a function's annotations as a second function, so they take 3 MiB of a node.
+    A decorated function keeps its docstring, since click shows it as help.
+    """
+    for node in ast.walk(module):
+        match node:
+            case ast.arg():
+                node.annotation = None
+            case ast.FunctionDef() | ast.AsyncFunctionDef():
+                node.returns, node.type_params = None, _used_in_body(node)
+                if ast.get_docstring(node) is not None and not node.decorator_list:
+                    node.body[0] = ast.copy_location(ast.Pass(), node.body[0])
+
+
+def _used_in_body(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[ast.type_param]:
+    names = {
+        node.id for each in function.body for node in ast.walk(each) if isinstance(node, ast.Name)
+    }
+    return [parameter for parameter in function.type_params if parameter.name in names]
