@@ -175,7 +175,7 @@ def nodes(tmp_path: Path) -> Iterator[list[Node]]:
     for name in ("kubeadm", "etcdctl"):
         build_program(TARGETS[name])
     name = f"localhost/kvshim/etcd:{KVSHIM_VERSION}"
-    image = Image.unpack(build(tmp_path), name, tmp_path / "image")
+    image = Image.unpack(build(), name, tmp_path / "image")
     network = Namespaces(seed=1)
     made = []
     try:

@@ -8,12 +8,14 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import tarfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+from kvshim import __version__
+from scripts.targets import NATIVE
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 NAME = "org.opencontainers.image.ref.name"
@@ -29,15 +31,10 @@ def missing() -> str:
     return "" if os.geteuid() == 0 else "needs root"
 
 
-def build(directory: Path) -> Path:
-    """Build the image archive for this machine from the checkout, uncompiled."""
-    built = [sys.executable, "-m", "build", "--no-isolation", "--wheel", f"--outdir={directory}"]
-    subprocess.run(built, cwd=REPOSITORY, check=True)
-    (wheel,) = directory.glob("*.whl")
-    packed = [sys.executable, "-m", "scripts.image", "--native", "--pure", f"--wheel={wheel}"]
-    subprocess.run([*packed, "--into", directory], cwd=REPOSITORY, check=True)
-    (archive,) = directory.glob("*.oci.tar")
-    return archive
+def build() -> Path:
+    """Build the image archive for this machine from the checkout."""
+    subprocess.run(["make", "image"], cwd=REPOSITORY, check=True)
+    return REPOSITORY / f"build/release/kvshim_{__version__}_{NATIVE}.oci.tar"
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.targets import Target
+from scripts.targets import NATIVE
 
 QEMU = "qemu-aarch64-static"
 ELF_OF_ARM64 = r"\x7fELF\x02\x01\x01" + r"\x00" * 9 + r"\x02\x00\xb7\x00"
@@ -71,7 +71,7 @@ class Debian:
 @contextmanager
 def debian(suite: str, architecture: str, folder: Path) -> Iterator[Debian]:
     """A new system with apt, and without Python."""
-    emulated = architecture != Target.running().architecture
+    emulated = architecture != NATIVE
     need("mmdebstrap", *([QEMU] if emulated else []))
     if os.geteuid() != 0:
         pytest.skip("needs root")

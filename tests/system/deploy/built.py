@@ -1,4 +1,4 @@
-"""The compiled wheels that a part of `make test-all` has built, and packages made of them."""
+"""The files that `make release` has built."""
 
 import os
 import subprocess
@@ -7,30 +7,30 @@ from pathlib import Path
 
 import pytest
 
+from kvshim import __version__
+from scripts.targets import MACHINES, PYTHON
 from tests.support.datastore import BUILD_DIR, REPOSITORY
-from tests.support.debian import succeed
+
+RELEASE = BUILD_DIR / "release"
+
+ARCHITECTURES = (
+    pytest.param("amd64", marks=pytest.mark.nightly(part="packages")),
+    pytest.param("arm64", marks=pytest.mark.nightly(part="arm64")),
+)
 
 
-def wheel(python: str, architecture: str) -> Path:
-    folder = BUILD_DIR.relative_to(REPOSITORY) / f"wheels/{python}-{architecture}"
-    found = list((REPOSITORY / folder).glob("*.whl"))
-    if len(found) != 1:
-        pytest.fail(f"run `make {folder}/.built` first", pytrace=False)
-    return found[0]
+def file(architecture: str, ending: str) -> Path:
+    path = RELEASE / f"kvshim_{__version__}_{architecture}.{ending}"
+    if not path.exists():
+        pytest.fail(f"{path.name} is missing: run `make release` first", pytrace=False)
+    return path
 
 
-def package(architecture: str, pythons: tuple[str, ...], folder: Path) -> Path:
-    wheels = [wheel(python, architecture) for python in pythons]
-    build = [sys.executable, "-m", "scripts.deb", f"--architecture={architecture}"]
-    succeed(*build, "--python", *pythons, "--wheel", *wheels, f"--into={folder}", cwd=REPOSITORY)
-    (built,) = folder.glob("*.deb")
-    return built
-
-
-def described(version: str) -> tuple[str, str, str]:
-    """From the output of `kvshim version`: whether compiled, on which Python, and which machine."""
+def require_compiled(version: str, architecture: str) -> None:
+    """Check the output of `kvshim version`."""
     lines = dict(line.split(": ") for line in version.splitlines())
-    return lines["Compiled"], lines["Python Version"].rpartition(".")[0], lines["OS/Arch"]
+    found = lines["Compiled"], lines["Python Version"].rpartition(".")[0], lines["OS/Arch"]
+    assert found == ("yes", PYTHON, f"linux/{MACHINES[architecture]}")
 
 
 def run_api_tests(program: Path, folder: Path) -> None:

@@ -7,20 +7,18 @@ import os
 import subprocess
 import sys
 import tarfile
-from pathlib import Path
 
 import pytest
 
 from kvshim.base.version import KVSHIM_VERSION as VERSION
 from kvshim.pb.etcd import rpc_pb2 as pb
-from scripts.deb import wheel_for
 from scripts.etcd_tools import LICENCES, TOOLS, copy_licences
 from scripts.image import DATA, USER_ID, images
 from scripts.oci import write_archive, write_layer
-from scripts.targets import Target
-from tests.support.container import REPOSITORY, Image, build, missing
+from tests.support.container import REPOSITORY, Image, missing
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
+from tests.system.deploy import built
 
 UNCHECKED = b"\1\0\0\0"
 """Flags of bytecode that is used without checking its source (PEP 552)."""
@@ -104,17 +102,6 @@ def test_image_files_belong_to_root_except_the_data_directory(tmp_path, tree):
         }
 
 
-def test_image_takes_the_wheel_that_is_compiled_for_it():
-    tags = ["py3-none-any", "cp312-cp312-manylinux_2_17_aarch64", "cp311-cp311-linux_x86_64"]
-    pure, _, amd64 = wheels = [Path(f"kvshim-1.2.3-{tag}.whl") for tag in tags]
-    arm64 = Path("kvshim-1.2.3-cp311-cp311-manylinux2014_aarch64.manylinux_2_17_aarch64.whl")
-    assert wheel_for(Target("3.11", "amd64"), wheels, pure=False) == amd64
-    assert wheel_for(Target("3.11", "arm64"), [*wheels, arm64], pure=False) == arm64
-    assert wheel_for(Target("3.11", "amd64"), wheels, pure=True) == pure
-    with pytest.raises(SystemExit, match="arm64"):
-        wheel_for(Target("3.11", "arm64"), wheels, pure=False)
-
-
 def test_image_gets_the_licences_of_linked_code_and_refuses_code_without_one(tmp_path):
     module, into = tmp_path / "module", tmp_path / "into"
     kept = {"LICENSE.md", "NOTICE", "third/COPYING"}
@@ -128,34 +115,24 @@ def test_image_gets_the_licences_of_linked_code_and_refuses_code_without_one(tmp
         copy_licences("b@v1", module / "third/linked", [], into)
 
 
-@pytest.mark.parametrize(
-    ("options", "advice"), [([], "--pure"), (["--pure"], "apt install mmdebstrap")]
-)
-def test_image_build_names_what_it_lacks(tmp_path, options, advice):
-    wheel = tmp_path / "kvshim-1.2.3-py3-none-any.whl"
-    wheel.touch()
-    command = [sys.executable, "-m", "scripts.image", f"--wheel={wheel}", f"--into={tmp_path}"]
-    command += options
+def test_image_build_names_what_it_lacks(tmp_path):
+    command = [sys.executable, "-m", "scripts.image", "amd64", tmp_path, tmp_path]
     without = {**os.environ, "PATH": str(tmp_path)}
     done = subprocess.run(
         command, cwd=REPOSITORY, env=without, capture_output=True, text=True, check=False
     )
     assert done.returncode == 1
     assert done.stderr.count("\n") == 1
-    assert advice in done.stderr
-
-
-@pytest.fixture(scope="module")
-def built(tmp_path_factory):
-    return build(tmp_path_factory.mktemp("built"))
+    assert "apt install mmdebstrap" in done.stderr
 
 
 @pytest.mark.nightly(part="packages")
 @pytest.mark.timeout(600)
-@pytest.mark.xdist_group("image")
 @pytest.mark.skipif(bool(missing()), reason=missing())
-def test_etcd_image_has_etcds_tools_and_their_licences(tmp_path, built):
-    unpacked = Image.unpack(built, f"localhost/kvshim/etcd:{VERSION}", tmp_path / "image")
+def test_etcd_image_has_etcds_tools_and_their_licences(tmp_path):
+    unpacked = Image.unpack(
+        built.file("amd64", "oci.tar"), f"localhost/kvshim/etcd:{VERSION}", tmp_path / "image"
+    )
     for tool in TOOLS:
         command = unpacked.command(tmp_path / "bundle", [tool, "version"], {})
         assert subprocess.check_output(command, text=True).startswith(f"{tool} version: 3.")
@@ -170,13 +147,19 @@ def test_etcd_image_has_etcds_tools_and_their_licences(tmp_path, built):
 
 @pytest.mark.nightly(part="packages")
 @pytest.mark.timeout(600)
-@pytest.mark.xdist_group("image")
 @pytest.mark.skipif(bool(missing()), reason=missing())
-def test_image_serves_and_keeps_its_data_over_a_restart(tmp_path, built):
-    unpacked = Image.unpack(built, f"localhost/kvshim:{VERSION}", tmp_path / "image")
+def test_image_serves_and_keeps_its_data_over_a_restart(tmp_path):
+    unpacked = Image.unpack(
+        built.file("amd64", "oci.tar"), f"localhost/kvshim:{VERSION}", tmp_path / "image"
+    )
     compiled = list(unpacked.root.rglob("*.pyc"))
     assert compiled
     assert {file.read_bytes()[4:8] for file in compiled} == {UNCHECKED}
+    trusted = (
+        "import raft.system_cas as cas; print(open(cas.system_bundle()).read().count('BEGIN'))"
+    )
+    command = unpacked.command(tmp_path / "python", ["python3", "-c", trusted], {})
+    assert int(subprocess.check_output(command)) > 100
     data = tmp_path / "data"
     data.mkdir()
     os.chown(data, USER_ID, USER_ID)

@@ -1,5 +1,5 @@
 ---
-# The Debian package on the machine that runs Ansible, built for the hosts' architecture and Python.
+# The Debian package on the machine that runs Ansible, built for the hosts' architecture.
 kvshim_package: ""
 
 # The URL at which clients reach a member. Use an IP address, not a host name. With https://, clients need a
