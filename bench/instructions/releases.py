@@ -13,6 +13,9 @@ from tests.support.previous_versions import RELEASES
 COMPILED_PYTHON = Path("build/compiled/bin/python")
 """Where `make wheel` installs, in the checkout and in each release since 0.4.0."""
 
+PACKAGED_PYTHON = "/usr/bin/python3"
+"""The one on which the Debian package of 0.8.0 and earlier runs."""
+
 _OF_THE_CALLER = ("MAKEFLAGS", "MFLAGS", "OPTIMIZE", "CFLAGS", "PYTHONPATH")
 
 
@@ -29,6 +32,6 @@ def compiled_release(version: str) -> Path:
             shutil.unpack_archive(archive, unpacked)
             unpacked.rename(tree)
     environment = {name: text for name, text in os.environ.items() if name not in _OF_THE_CALLER}
-    make = ["make", "-C", str(tree), "wheel", f"PYTHON={Path(sys.executable).resolve()}"]
+    make = ["make", "-C", str(tree), "wheel", f"PYTHON={PACKAGED_PYTHON}"]
     subprocess.run(make, check=True, env=environment, stdout=sys.stderr)
     return tree / COMPILED_PYTHON

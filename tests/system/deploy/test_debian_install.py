@@ -39,7 +39,7 @@ def require_working(system: Debian, tree: str, architecture: str) -> None:
     print(version := system.run("kvshim version"))
     built.require_compiled(version, architecture)
     system.run(f"{python} -c 'import {LIBRARIES}'")
-    assert "CREATE TABLE" in system.run(f"{python} -m pglog.schema kvshim")
+    assert "create table" in system.run(f"{python} -m pglog.schema kvshim")
     ask(system, python, "put", key=KEY, value=KEY)
     assert ask(system, python, "range", key=KEY)["kvs"][0]["value"] == KEY
     assert system.run(f"find {tree}/") == before
