@@ -11,19 +11,22 @@ _LEVEL: Final = 1
 
 def packed(data: bytes) -> bytes | None:
     """A Zstandard frame that states its content's size; None if it is no smaller than the data."""
-    from zstandard import ZstdCompressor
+    from compression import zstd
 
-    frame = ZstdCompressor(level=_LEVEL).compress(data)
+    frame = zstd.compress(data, _LEVEL)
     return frame if len(frame) < len(data) else None
 
 
 def unpacked(frame: bytes, bytes_max: int) -> bytes | None:
     """The content of a frame; None for an invalid one, and for more than `bytes_max`."""
-    from zstandard import ZstdDecompressor, ZstdError, get_frame_parameters
+    from compression import zstd
 
     try:
-        if get_frame_parameters(frame).content_size > bytes_max:
+        size = zstd.get_frame_info(frame).decompressed_size
+        if size is None or size > bytes_max:
             return None
-        return ZstdDecompressor().decompress(frame)
-    except ZstdError:
+        decompressor = zstd.ZstdDecompressor()
+        content = decompressor.decompress(frame, size + 1)
+    except zstd.ZstdError:
         return None
+    return content if decompressor.eof else None

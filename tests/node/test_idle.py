@@ -21,6 +21,7 @@ NEEDLESS = {
     "apprise": "notifications, which a child process sends",
     "bcrypt": "passwords, once there are users",
     "click": "the other commands",
+    "compression.zstd": "backups, and snapshots between members",
     "cryptography": "making certificates, which a child process does",
     "decimal": "floats in --config-file",
     "difflib": "misspelled flags",
@@ -41,11 +42,10 @@ NEEDLESS = {
     "structlog": "tests",
     "uuid": "kvshim move",
     "yaml": "--config-file",
-    "zstandard": "snapshots between members",
 }
 """By module, its purpose."""
 
-OF_A_SCRAPE = {"prometheus_client", "email", "shutil"}
+OF_A_SCRAPE = {"prometheus_client", "email", "shutil", "compression.zstd"}
 """The library and its imports, which only the first scrape may load."""
 
 RECORDER = """
@@ -163,7 +163,7 @@ def test_members_that_admit_join_and_renew(tmp_path: Path, nodes: list[Node], ne
     files, _ = first.make_client_certificate(tmp_path / "client")
     wait_on_nodes(lambda: second.put(files), "the second node serves no client")
     # then its process is a plain node under the old name, without the token
-    assert needless(second) <= {"zstandard"}
+    assert needless(second) <= {"compression.zstd"}
     assert line.partition("#")[2][:20] not in Path(f"/proc/{second.pid}/cmdline").read_text()
     assert (
         Path(f"/proc/{second.pid}/comm").read_text() == Path(f"/proc/{first.pid}/comm").read_text()
@@ -174,7 +174,7 @@ def test_members_that_admit_join_and_renew(tmp_path: Path, nodes: list[Node], ne
     second.start()
     wait_for(second, LogEvent.CERTIFICATE_RENEWED)
     # then
-    assert needless(first) | needless(second) <= {"zstandard"}
+    assert needless(first) | needless(second) <= {"compression.zstd"}
 
 
 def test_node_that_sends_backups_or_was_restored(
@@ -185,7 +185,7 @@ def test_node_that_sends_backups_or_was_restored(
     nodes.append(node := Node(tmp_path, "first", f"--backup-to={tmp_path / 'backups'}"))
     node.start()
     wait_for(node, LogEvent.BACKUP_COPIED)
-    assert needless(node) <= {"zstandard"}
+    assert needless(node) <= {"compression.zstd"}
     node.stop_cleanly(30)
     # when a command restores it and starts the node
     nodes.append(restored := Node(tmp_path, "restored"))
@@ -193,7 +193,7 @@ def test_node_that_sends_backups_or_was_restored(
     restored.start("restore", f"--from={tmp_path / 'backups'}", *where, "--start", "--")
     wait_for(restored, LogEvent.READY)
     # then
-    assert needless(restored) <= {"zstandard"}
+    assert needless(restored) <= {"compression.zstd"}
 
 
 COLLECTIONS = """

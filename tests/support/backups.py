@@ -6,10 +6,9 @@ Time is simulated: an entry every 100 ms, a moment a second. The keys at each en
 import hashlib
 import random
 from collections.abc import Iterable, Mapping
+from compression import zstd
 from dataclasses import dataclass, field
 from pathlib import Path
-
-from zstandard import ZstdCompressor
 
 from kvshim.backup.destination.destinations import Destination
 from kvshim.backup.layout.changes import TimeMark, encode_changes
@@ -159,7 +158,7 @@ class Source:
                 sha256=hashlib.sha256(path.read_bytes()).hexdigest(),
                 cluster_version=self.cluster_version,
             )
-        data = ZstdCompressor(level=1).compress(path.read_bytes())
+        data = zstd.compress(path.read_bytes(), 1)
         data = data if self.cipher is None else self.cipher.encrypt(data)
         await self.place.put(self.folder + name.file(encrypted=self.cipher is not None), data)
         await self.place.put(self.folder + name.stem + MANIFEST, manifest.encode())

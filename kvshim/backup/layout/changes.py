@@ -8,11 +8,10 @@ from google.protobuf.message import DecodeError
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.encryption import Cipher, KeyFileError
 from kvshim.backup.layout.names import ChangesName, EntryName
+from kvshim.backup.layout.zstd_frames import compress_frame, decompress_frame
 from kvshim.pb.kvshim import backup_pb2
 from raft.interface import Entry, EntryKind, Index, Term
 from raft.storage.log_reader import LogPart
-
-_LEVEL = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,8 +42,6 @@ def encode_changes(
     cipher: Cipher | None,
 ) -> tuple[ChangesName, bytes]:
     """Encode `part`, which must not be empty. Returns the file's name and its bytes."""
-    from zstandard import ZstdCompressor
-
     message = backup_pb2.Changes(
         cluster_id=cluster_id,
         cluster_version=cluster_version,
@@ -56,7 +53,7 @@ def encode_changes(
         ],
         moments=[backup_pb2.Moment(time_ms=m.time_ms, index=m.index) for m in moments],
     )
-    data = ZstdCompressor(level=_LEVEL, write_checksum=True).compress(message.SerializeToString())
+    data = compress_frame(message.SerializeToString(), with_checksum=True)
     last = part.entries[-1]
     name = ChangesName(
         part.entries[0].index,
@@ -69,18 +66,16 @@ def encode_changes(
 
 def decode_changes(name: ChangesName, data: bytes, cipher: Cipher | None) -> Changes:
     """Decode a file. Raises `KeyFileError`, and `DestinationError` for a damaged file."""
-    from zstandard import ZstdDecompressor, ZstdError
-
     if name.encrypted:
         if cipher is None:
             raise KeyFileError("the backup is encrypted: pass --key-file")
         data = cipher.decrypt(data)
     try:
-        message = backup_pb2.Changes.FromString(ZstdDecompressor().decompress(data))
+        message = backup_pb2.Changes.FromString(decompress_frame(data))
         entries = [
             Entry(Index(e.index), Term(e.term), e.data, EntryKind(e.kind)) for e in message.entries
         ]
-    except (ZstdError, DecodeError, ValueError) as error:
+    except (DecodeError, ValueError) as error:
         raise DestinationError(f"{name.file} is damaged: {error}") from None
     if not entries or (entries[0].index, entries[-1].index) != (name.first, name.last.index):
         raise DestinationError(f"{name.file} is damaged: its entries do not match its name")

@@ -19,6 +19,7 @@ from itertools import accumulate, chain
 from typing import IO, Final, NamedTuple, Self
 
 from kvshim.backup.layout.names import ENCRYPTED, EntryName
+from kvshim.backup.layout.zstd_frames import compress_frame, decompress_frame
 from kvshim.pb.kvshim.backup_pb2 import IndexBlock, IndexSummary
 from kvshim.store.backend.version_ids import first_id, last_id
 
@@ -34,7 +35,6 @@ DELETED: Final = 2
 
 _CHANGE_BYTES: Final = 128
 """The memory of a change besides its key and its values."""
-_LEVEL: Final = 3
 _NUMBER: Final = struct.Struct("<I")
 _NAME: Final = re.compile(
     rf"{INDEX}([0-9]{{20}})-([0-9]{{20}})-([0-9]+)-([0-9a-f]{{8}})-([0-9]+)-([0-9]+)\.idx(\.age)?"
@@ -81,10 +81,7 @@ class IndexWriter:
     """Writes an index as its changes arrive, and keeps one block in memory."""
 
     def __init__(self, write: Callable[[bytes], object], first_revision: int) -> None:
-        from zstandard import ZstdCompressor
-
         self._write = write
-        self._compressor = ZstdCompressor(level=_LEVEL)
         self._summary = IndexSummary(format=FORMAT, first_revision=first_revision)
         self._ticked = first_revision
         self._crc = 0
@@ -139,7 +136,7 @@ class IndexWriter:
         self._id = self._overhead = 0
 
     def _frame(self, data: bytes | bytearray) -> int:
-        frame = self._compressor.compress(data)
+        frame = compress_frame(data)
         self._emit(frame)
         return len(frame)
 
@@ -241,9 +238,7 @@ class IndexReader:
         return IndexBlock.FromString(self._frame(self._offsets[number], size))
 
     def _frame(self, offset: int, size: int) -> bytes:
-        from zstandard import ZstdDecompressor
-
-        return ZstdDecompressor().decompress(self._read(offset, size))
+        return decompress_frame(self._read(offset, size))
 
     def _read(self, offset: int, size: int) -> bytes:
         self._file.seek(offset)

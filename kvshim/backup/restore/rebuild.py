@@ -30,6 +30,7 @@ from kvshim.backup.layout.encryption import Cipher, KeyFileError
 from kvshim.backup.layout.manifest import Manifest, manifest_of
 from kvshim.backup.layout.names import FULL_BACKUPS, ChangesName, EntryName
 from kvshim.backup.layout.times import latest_time
+from kvshim.backup.layout.zstd_frames import StreamDecompressor
 from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import KvshimError, StorageError
 from kvshim.base.version import FORMAT_VERSION
@@ -207,13 +208,9 @@ class _Decompression:
 
     def read(self, source: BinaryIO, cipher: Cipher | None) -> None:
         """`run`, for an open file."""
-        from zstandard import ZstdDecompressor
-
         output = nullcontext() if self._path is None else created(self._path)
         with output as self._file:
-            # Not an attribute: the garbage collector cannot see a cycle through this writer.
-            inside = ZstdDecompressor().stream_writer(cast(BinaryIO, _WriteSink(self._keep)))
-            target = cast(BinaryIO, _WriteSink(partial(self._unpack, inside.write)))
+            target = cast(BinaryIO, _WriteSink(partial(self._unpack, StreamDecompressor())))
             if cipher is None:
                 shutil.copyfileobj(source, target, _CHUNK_BYTES)
                 return
@@ -224,13 +221,12 @@ class _Decompression:
                     raise
                 self.broken = str(error)  # the key is correct, but the encrypted data is damaged
 
-    def _unpack(self, decompress: Callable[[bytes], object], data: bytes) -> None:
-        from zstandard import ZstdError
-
+    def _unpack(self, stream: StreamDecompressor, data: bytes) -> None:
         if not self.broken:
             try:
-                decompress(data)
-            except ZstdError as error:
+                for piece in stream.pieces(data):
+                    self._keep(piece)
+            except ValueError as error:
                 self.broken = str(error)
 
     def _keep(self, data: bytes) -> None:

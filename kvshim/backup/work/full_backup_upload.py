@@ -7,6 +7,7 @@ import asyncio
 import hashlib
 import json
 import os
+import shutil
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -21,6 +22,7 @@ from kvshim.backup.layout.encryption import Cipher, cipher_for
 from kvshim.backup.layout.histories import History, group
 from kvshim.backup.layout.manifest import Manifest, manifest_of
 from kvshim.backup.layout.names import MANIFEST, PIN, UPTIME, VERIFIED, TimelineName
+from kvshim.backup.layout.zstd_frames import CompressingReader
 from kvshim.backup.restore.rebuild import (
     PACKED,
     opened_backup,
@@ -337,13 +339,12 @@ def _hash_run(view: ReadView, compacted: Revision) -> HashRun:
 
 def _pack(path: Path, packed: Path, cipher: Cipher | None) -> str:
     """Compress and encrypt a file, and return its SHA-256."""
-    from zstandard import ZstdCompressor
-
     descriptor = os.open(packed, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with path.open("rb") as file, os.fdopen(descriptor, "wb") as target:
-        compressor, source = ZstdCompressor(level=_LEVEL), HashingReader(file)
+        source = HashingReader(file)
+        frame = cast(BinaryIO, CompressingReader(cast(BinaryIO, source), _LEVEL))
         if cipher is None:
-            compressor.copy_stream(cast(BinaryIO, source), target)
+            shutil.copyfileobj(frame, target)
         else:
-            cipher.encrypt_file(compressor.stream_reader(cast(BinaryIO, source)), target)
+            cipher.encrypt_file(frame, target)
     return source.digest.hexdigest()

@@ -3,6 +3,7 @@
 import hashlib
 import time
 from collections.abc import Iterator
+from compression import zstd
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
@@ -10,7 +11,6 @@ from unittest import mock
 
 import apsw
 import pytest
-import zstandard
 
 from kvshim.backup.layout.names import MANIFEST, VERIFIED
 from kvshim.backup.restore.rebuild import DamagedBackup
@@ -191,7 +191,7 @@ async def test_backup_that_changed_in_the_destination_is_not_verified(
     upload = FullBackupUpload(job, source.place, time.monotonic)
     sent, _ = await upload.send()
     name = source.folder + job.name.file(encrypted=False)
-    await source.place.put(name, zstandard.compress(bytes(sent.size)))
+    await source.place.put(name, zstd.compress(bytes(sent.size)))
     with pytest.raises(DamagedBackup):
         await upload.verify(sent)
     assert not any((tmp_path / "place").rglob(f"*{VERIFIED}"))
@@ -201,7 +201,7 @@ async def test_backup_that_was_packed_wrongly_is_not_verified(
     source: Source, tmp_path: Path
 ) -> None:
     def pack(path: Path, packed: Path, _cipher: None) -> str:
-        packed.write_bytes(zstandard.compress(path.read_bytes()[::-1]))
+        packed.write_bytes(zstd.compress(path.read_bytes()[::-1]))
         return hashlib.sha256(path.read_bytes()).hexdigest()
 
     upload = FullBackupUpload(job_for(source, tmp_path / "copy.db"), source.place, time.monotonic)

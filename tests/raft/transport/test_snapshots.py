@@ -5,12 +5,12 @@ import errno
 import os
 import random
 from collections.abc import AsyncIterator
+from compression import zstd
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
-import zstandard
 from google_crc32c import value as crc32c
 
 from raft.core.messages import InstallSnapshot
@@ -190,10 +190,10 @@ def frame_that_says(size: int) -> bytes:
     "packed",
     [
         b"no frame",
-        zstandard.compress(bytes(100))[:-1],
-        zstandard.compress(bytes(101)),
-        zstandard.compress(b""),
-        zstandard.ZstdCompressor(write_content_size=False).compress(bytes(100)),
+        zstd.compress(bytes(100))[:-1],
+        zstd.compress(bytes(101)),
+        zstd.compress(b""),
+        zstd.compress(bytes(100), options={zstd.CompressionParameter.content_size_flag: 0}),
         frame_that_says(1 << 40),
     ],
     ids=["none", "cut", "longer", "empty", "of no size", "of a TiB"],
@@ -205,7 +205,7 @@ def test_a_chunk_that_does_not_decompress_is_damaged(packed: bytes, tmp_path: Pa
         snapshots_in.DamagedChunk, match=pattern(wording("snapshot.piece_damaged", offset=0))
     ):
         part.take(chunk)
-    part.take(pb.SnapshotChunk(crc=chunk.crc, data=zstandard.compress(bytes(100)), zstd=True))
+    part.take(pb.SnapshotChunk(crc=chunk.crc, data=zstd.compress(bytes(100)), zstd=True))
     assert part.offset == 100
     part.discard()
 

@@ -11,12 +11,11 @@ import subprocess
 import tarfile
 import tempfile
 from collections.abc import Iterator, Mapping
+from compression.zstd import ZstdDecompressor
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-
-from zstandard import ZstdDecompressor
 
 from kvshim.logs import LogEvent
 from tests.support.databases import new_database
@@ -91,7 +90,7 @@ class Store:
                 if member.isfile():
                     data = archive.extractfile(member).read().rstrip(b"\0")
                     if member.name.endswith(".zst"):
-                        data = ZstdDecompressor().decompressobj().decompress(data)
+                        data = ZstdDecompressor().decompress(data)
                     yield member.name, data
 
 
