@@ -10,6 +10,7 @@ import json
 import os
 import re
 import signal
+import ssl
 import sys
 import threading
 from collections.abc import Callable, Mapping
@@ -36,11 +37,6 @@ _REASONS: Final = (
     ),
     (r"(?:error=|HTTP Error )([1-5]\d\d)\b", "the server answered with HTTP status"),
     (r"ntfy.*error=([45]\d\d)\d\d\b", "the server answered with HTTP status"),
-    (
-        r"key usage extension|Key Identifier|not marked critical",
-        "the TLS certificate or its CA lacks an extension that this Python requires: see "
-        "docs/status.md#a-private-ca",
-    ),
     (r"CERTIFICATE_VERIFY_FAILED", "the TLS certificate cannot be verified"),
     (r"\[SSL|STARTTLS", "the TLS handshake failed"),
     (r"Errno -\d", "the host name cannot be resolved"),
@@ -56,6 +52,7 @@ def main() -> None:
     signal.alarm(int(job["seconds"]) + 1)  # also ends the child of a node that was killed
     os.nice(5)
     _choose_authorities()
+    _allow_plain_private_cas()
     for position, url in enumerate(job["urls"]):
         try:
             send = _prepare(job, position, url)
@@ -86,6 +83,20 @@ def _choose_authorities() -> None:
         if bundle:
             certifi.where = lambda: bundle  # some of Apprise's plugins ask only this
         os.environ.setdefault("SSL_CERT_FILE", certifi.where())
+
+
+def _allow_plain_private_cas() -> None:
+    """Verify certificates as curl and Go do: many private CAs lack the extensions of RFC 5280.
+
+    `ssl` and urllib3 make each new context strict, and Apprise's plugins have no option against
+    that. So no context of this process takes the flag.
+    """
+    flags = vars(ssl.SSLContext)["verify_flags"]
+
+    def set_flags(context: ssl.SSLContext, value: int) -> None:
+        flags.fset(context, value & ~ssl.VERIFY_X509_STRICT)
+
+    ssl.SSLContext.verify_flags = flags.setter(set_flags)
 
 
 def _prepare(job: Mapping[str, Any], position: int, url: str) -> _Send:

@@ -4,8 +4,8 @@ import asyncio
 import email
 import socket
 import ssl
-import sys
 import time
+from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
@@ -32,6 +32,17 @@ from tests.support.ports import free_ports
 from tests.support.receiver import SECRET, Received, Receiver
 
 MESSAGE = Message("title ü", "run `a <b> && c`", "warning")
+MAIL_OPTIONS = "smtp=127.0.0.1&from=a@example.com&to=b@example.com"
+
+
+async def smtp(mails, reader, writer):
+    writer.write(b"220 test\r\n")
+    async for line in reader:
+        if line.upper().startswith(b"DATA"):
+            writer.write(b"354 go\r\n")
+            mails.append(email.message_from_bytes((await reader.readuntil(b"\r\n.\r\n"))[:-5]))
+        writer.write(b"250 ok\r\n")
+    writer.close()
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"])
@@ -54,23 +65,14 @@ def test_unusable_url_file_is_refused_by_cause(tmp_path):
 async def test_webhook_ntfy_and_mail_get_the_message_beside_bad_lines(receiver):
     mails = []
 
-    async def smtp(reader, writer):
-        writer.write(b"220 test\r\n")
-        async for line in reader:
-            if line.upper().startswith(b"DATA"):
-                writer.write(b"354 go\r\n")
-                mails.append(email.message_from_bytes((await reader.readuntil(b"\r\n.\r\n"))[:-5]))
-            writer.write(b"250 ok\r\n")
-        writer.close()
-
-    async with await asyncio.start_server(smtp, "127.0.0.1", 0) as server:
+    async with await asyncio.start_server(partial(smtp, mails), "127.0.0.1", 0) as server:
         port = server.sockets[0].getsockname()[1]
         urls = (
             f"nonsense {SECRET}",
             f"json://127.0.0.1:{free_ports(1)[0]}/{SECRET}",
             receiver.url,
             f"ntfy://{receiver.address}/{SECRET}?mode=private&rto=60",
-            f"mailto://127.0.0.1:{port}?smtp=127.0.0.1&from=a@example.com&to=b@example.com",
+            f"mailto://127.0.0.1:{port}?{MAIL_OPTIONS}",
         )
         receiver.notify_file.write_text("\n".join(urls))
         outcome = await Recipients(receiver.notify_file).send(MESSAGE)
@@ -101,18 +103,24 @@ async def test_https_needs_a_trusted_certificate(tmp_path, monkeypatch):
 
 
 @pytest.mark.long
-async def test_ca_without_extensions_works_or_is_named(tmp_path, monkeypatch):
+async def test_ca_without_extensions_is_trusted_only_once_it_is_named(tmp_path, monkeypatch):
     authority, server = Authority(tmp_path, has_key_usage=False), Receiver(tmp_path)
     issued = authority.issue("server")
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(issued.cert_file, issued.key_file)
     server.socket = tls.wrap_socket(server.socket, server_side=True)
     server.heartbeat_file.write_text(f"https://{server.address}/")
-    monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca_file))
+    files = delivery.recipients_of(server.notify_file, server.heartbeat_file)
+    monkeypatch.delenv("REQUESTS_CA_BUNDLE", raising=False)
     with server:
-        failures = (await Recipients(server.heartbeat_file, True).send(HEARTBEAT)).failures
-    assert len(failures) == (sys.version_info >= (3, 13))
-    assert all(wording("notify.lacks_extension") in each for each in failures)
+        async with await asyncio.start_server(partial(smtp, []), "127.0.0.1", 0, ssl=tls) as mail:
+            port = mail.sockets[0].getsockname()[1]
+            mail_url = f"mailtos://127.0.0.1:{port}?mode=ssl&{MAIL_OPTIONS}"
+            server.notify_file.write_text(f"{server.url.replace('json', 'jsons')}\n{mail_url}")
+            failures = (await delivery.try_all(files, MESSAGE)).failures
+            assert sum(wording("notify.untrusted") in each for each in failures) == 3
+            monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca_file))
+            assert not (await delivery.try_all(files, MESSAGE)).failures
 
 
 async def test_server_that_hangs_ends_the_attempt(tmp_path):
