@@ -1,7 +1,7 @@
 """Tests that tell a missing file from an unreachable one, and the reader of settings. Any thread.
 
-Since Python 3.14, `Path.exists` and its relatives return False after any error, so a failing disk
-or a forbidden directory would look empty. These functions raise `OSError` then, on every Python.
+`Path.exists` and its relatives return False after any error, so a failing disk or a forbidden
+directory would look empty. These functions raise `OSError` then.
 """
 
 import errno

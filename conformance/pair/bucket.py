@@ -9,7 +9,7 @@ import threading
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import Future
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -87,8 +87,7 @@ class RelayedBucket:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections.add(asyncio.current_task())
-        with suppress(asyncio.CancelledError):  # Python 3.11 would log it
-            await self._relay.serve(_Recorder(reader, self.requests), writer)
+        await self._relay.serve(_Recorder(reader, self.requests), writer)
 
 
 def _listen(launcher: tuple[str, ...], port: int) -> socket.socket:

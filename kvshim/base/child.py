@@ -1,7 +1,7 @@
 """A child process with pipes, which does not outlive its `async with` block. Event loop.
 
-asyncio's own subprocesses need a thread each on Python 3.11. If the system grants the process and
-refuses the thread, asyncio loses the child, which then waits for its input for ever.
+asyncio's own subprocesses are started on the event loop, with a copy of the node's descriptors, so
+a share that hangs would stop the node. These are started by `spawner`.
 """
 
 import asyncio

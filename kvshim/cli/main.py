@@ -107,8 +107,6 @@ def _run_command(arguments: Sequence[str], *, is_program: bool) -> int:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 0
     except Exception as error:
-        if isinstance(error.__cause__, SystemExit):  # Python 3.11 wraps errors from `__set_name__`
-            return cast(int, error.__cause__.code)
         if not is_program:
             raise
         if (

@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
-from itertools import pairwise, zip_longest
+from itertools import batched, pairwise, zip_longest
 from typing import cast
 
 from kvshim.backup.destination.destinations import Destination, StoredFile
@@ -144,8 +144,7 @@ async def _revisions(
     revisions = {name.first: name.first_revision for name in indexes.values()}
     revisions |= {name.last.index: name.last_revision for name in indexes.values()}
     unknown = [each for each in timeline.full_backups if each.index not in revisions]
-    for start in range(0, len(unknown), FILES_AT_ONCE):
-        some = unknown[start : start + FILES_AT_ONCE]
+    for some in batched(unknown, FILES_AT_ONCE, strict=False):
         reads = (first_manifest(destination, [(timeline, backup)]) for backup in some)
         for _, backup, manifest in filter(None, await asyncio.gather(*reads)):
             revisions[backup.index] = manifest.revision

@@ -6,6 +6,7 @@ Only each key's first and last change in the window are read, so no store is reb
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import StrEnum, auto
+from itertools import batched
 from typing import Final, NamedTuple
 
 from kvshim.inspection.history import HistoryQuery, WithoutRoutine
@@ -101,8 +102,7 @@ def net_changes(
 ) -> Iterator[NetChange]:
     """The selected keys that differ between the ends of a window, including excluded ones."""
     found = _ends(inspector, source, _keys(inspector, scope, with_routine=with_routine), window)
-    for start in range(0, len(found), _KEYS_AT_ONCE):
-        some = found[start : start + _KEYS_AT_ONCE]
+    for some in batched(found, _KEYS_AT_ONCE, strict=False):
         wanted = {change for first, last, _ in some for change in (first, last)}
         ordered = sorted(wanted, key=lambda change: (change.revision, change.sub))
         edits = {edit.change: edit for edit in source.edits(ordered)}

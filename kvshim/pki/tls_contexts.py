@@ -8,7 +8,7 @@ that safe.
 
 import ssl
 from pathlib import Path
-from typing import Final, cast
+from typing import Final
 
 from kvshim.pki.certificates import PkiError, fingerprint
 from kvshim.pki.files import Pki
@@ -85,23 +85,13 @@ def shown_ca(connection: ssl.SSLObject, ca_fingerprint: str) -> bytes:
 
     Raises `PkiError` if there is none: the server is not in the cluster that the token is for.
     """
-    for certificate in shown_chain(connection):
+    for certificate in connection.get_unverified_chain():
         if fingerprint(certificate) == ca_fingerprint:
             return certificate
     raise PkiError(
         "the server does not belong to the cluster that issued the token, so nothing was sent to "
         "it: check the address, and that nothing intercepts the connection"
     )
-
-
-def shown_chain(connection: ssl.SSLObject) -> list[bytes]:
-    """All certificates that the peer presented, DER. Public in `ssl` since Python 3.13."""
-    public = getattr(connection, "get_unverified_chain", None)
-    if public is not None:
-        return cast("list[bytes]", public())
-    encoding_der = 2  # _ssl.ENCODING_DER
-    chain = connection._sslobj.get_unverified_chain()  # type: ignore[attr-defined]
-    return [certificate.public_bytes(encoding_der) for certificate in chain or ()]
 
 
 def _context(protocol: int) -> ssl.SSLContext:

@@ -73,8 +73,8 @@ sys.argv = ["kvshim"]
 main._load = start
 sys.exit(main.main())
 """
-"""A start with a signal at places that swallow exceptions: while a class is made, which Python 3.11
-turns into a `RuntimeError`, and in the callback of a weak reference, as importlib has."""
+"""A start with a signal at places that may swallow exceptions: while a class is made, and in the
+callback of a weak reference, as importlib has."""
 
 
 @pytest.mark.parametrize("place", ["make_class", "drop_reference"])

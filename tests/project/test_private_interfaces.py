@@ -19,7 +19,7 @@ GUARDED = {
         *("_add_callback", "_add_reader", "_add_writer", "_remove_reader", "_remove_writer"),
         *("_run", "_run_once", "_sslobj"),
     },
-    "kvshim/pki": {"_ssl", "_sslobj", "_test_decode_cert"},
+    "kvshim/pki": {"_ssl", "_test_decode_cert"},
     "kvshim/serving/transport/tls": {"_msg_callback"},
 }
 """Used only if `raft.aio.python_version.TESTED_PYTHON`. Otherwise a public alternative runs, except

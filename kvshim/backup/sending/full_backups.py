@@ -110,7 +110,7 @@ class FullBackups:
     async def finish(self) -> None:
         """Wait for the full backups in progress, until their results are recorded."""
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await asyncio.sleep(0)  # since Python 3.12, a task that was done may still have callbacks
+        await asyncio.sleep(0)  # a task that was done may still have callbacks
 
     async def cancel(self) -> None:
         for task in self._tasks:

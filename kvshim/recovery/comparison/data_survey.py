@@ -82,7 +82,7 @@ def run_survey[T](work: Coroutine[Any, Any, T]) -> T:
 
     thread = start_thread(run, "survey")
     wait([result])
-    # Closing the loop starts a thread, which can crash Python 3.11.2 if that is already exiting.
+    # Closing the loop starts a thread, which fails once the interpreter is exiting.
     thread.join(CLOSE_SECONDS_MAX)
     return result.result()
 

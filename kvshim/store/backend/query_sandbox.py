@@ -135,7 +135,7 @@ class _Query:
         if not isinstance(arguments[0], int):  # the query has its own column of that name
             return arguments[0]
         text = str(self._call_field(*arguments))
-        # Newer Pythons accept deeper nesting than SQLite, whose refusal would fail the query.
+        # Python accepts deeper nesting than SQLite, whose refusal would fail the query.
         is_valid = self._db.execute("SELECT json_valid(?)", (text,)).get
         return text if is_valid else None
 

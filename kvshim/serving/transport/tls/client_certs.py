@@ -20,7 +20,6 @@ from kvshim.pki.certificates import PkiError
 from kvshim.pki.chains import pem_blocks
 from kvshim.pki.decoding import DecodedCertificate, canonical, decode_pem
 from kvshim.pki.revocations import Revocations
-from kvshim.pki.tls_contexts import shown_chain
 from kvshim.serving.transport.tls.options import FileStamp, TlsOptions, file_stamp
 from raft.paths import read_settings
 from raft.reread import Reread
@@ -169,7 +168,7 @@ def peer_certificate(connection: ssl.SSLObject) -> bytes:
     der = _peer_der(connection)
     if der is None:
         raise CertificateRefused
-    chain = dict.fromkeys((der, *shown_chain(connection)))
+    chain = dict.fromkeys((der, *connection.get_unverified_chain()))
     return "".join(map(ssl.DER_cert_to_PEM_cert, chain)).encode()
 
 

@@ -5,7 +5,6 @@ handshake's messages, through a private callback. An untested Python reports no 
 """
 
 import ssl
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -116,8 +115,7 @@ class WatchedContext(ssl.SSLContext):
         """The other side must not compress its certificates (RFC 8879), or they stay unseen."""
         self.watch = watch
         if ssl.OPENSSL_VERSION_INFO >= (3, 2):
-            with suppress(OverflowError):  # Python 3.11 on a 32-bit system
-                self.options |= _NO_COMPRESSED_CERTIFICATES
+            self.options |= _NO_COMPRESSED_CERTIFICATES
 
 
 def _failure(reason: str) -> ssl.SSLError:

@@ -191,7 +191,7 @@ async def test_a_client_without_a_serving_member_is_disconnected(tmp_path: Path)
 
 
 async def test_early_bytes_of_a_forwarded_client_come_first() -> None:
-    # Connections that are read at once, as by asyncio of Python 3.11.2 even when paused
+    # Connections that are read at once
     found = asyncio.Event()
 
     async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
