@@ -17,7 +17,6 @@ from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.base.errors import KvshimError
 from kvshim.base.lazy import LazyModule, install_advice
 from kvshim.config.decoding import decoded
-from kvshim.config.normalize import normalize_value
 from raft.paths import read_settings
 
 if TYPE_CHECKING:
@@ -32,6 +31,7 @@ PASSPHRASE_CHARACTERS_MIN: Final = 12
 _FILE_SECONDS_MAX: Final = 10.0
 _PASSPHRASE_BYTES: Final = 64 << 10
 """Existing backups are encrypted with a passphrase that ends this far into its file."""
+_QUOTES: Final = ('""', "''", "\u201c\u201d", "\u201e\u201c", "\u2018\u2019", "\u201a\u2018")
 _HUMAN_PART: Final = "age-secret-key-"
 _ALPHABET: Final = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 _KEY_CHARACTERS: Final = 58
@@ -205,12 +205,18 @@ def keyring_of(text: str, path: Path, data: bytes = b"") -> Keyring:
 
 
 def _keyring(text: str, path: Path) -> Keyring:
-    stripped = enumerate(map(normalize_value, text.splitlines()), 1)
+    stripped = enumerate(map(_stripped, text.splitlines()), 1)
     lines = {number: line for number, line in stripped if line and not line.startswith("#")}
     secrets = _secrets(path, list(lines.values()))
     where = f"in the backup key file {path}"
     doubts = (replace(each, text=f"{where}, {each.text}") for each in _doubts(lines))
     return Keyring(secrets, doubts)
+
+
+def _stripped(line: str) -> str:
+    """A line without white space and one pair of quotes. Frozen: keys are derived from it."""
+    line = line.strip("\ufeff").strip()
+    return line[1:-1].strip() if len(line) > 1 and line[0] + line[-1] in _QUOTES else line
 
 
 def _secrets(path: Path, lines: list[str]) -> list[str]:
