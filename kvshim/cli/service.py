@@ -45,7 +45,7 @@ from kvshim.config.values import parse_strings
 from kvshim.host import service_settings, service_state
 from kvshim.store.backend.datadir import DataDir, InUse, require_mounted, unrelated_files
 from kvshim.store.backend.member_file import Began, read_member
-from raft.paths import exists, is_dir, read_settings
+from raft.paths import exists, is_dir
 
 SYNTAX: Final = Syntax(
     "[flags]",
@@ -371,8 +371,8 @@ def _save_settings(texts: Mapping[str, str], others: Mapping[str, str] | None = 
     """Write settings, named like their flags, to the service's variables."""
     variables = {env_name(BY_NAME[name]): text for name, text in texts.items()}
     variables |= others or {}
-    before = read_settings(VARIABLES) if exists(VARIABLES) else b""
-    systemd.write(VARIABLES, with_variables(variables_text(before), variables), mode=0o600)
+    before = variables_text(VARIABLES) if exists(VARIABLES) else ""
+    systemd.write(VARIABLES, with_variables(before, variables), mode=0o600)
 
 
 def is_hidden(path: Path) -> bool:

@@ -25,7 +25,7 @@ from kvshim.config.settings import (
 )
 from kvshim.config.values import parse_int
 from kvshim.config.yaml_text import Scalar, Value, read_yaml
-from raft.paths import read_settings
+from raft.text_files import read_text
 
 _CLIENT_TLS = "client-transport-security"
 _PEER_TLS = "peer-transport-security"
@@ -70,7 +70,7 @@ _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]{1,3})?")
 def load_config_file(path: Path) -> tuple[Settings, list[SettingWarning]]:
     """Read the file. Raises `ConfigError`, which names the file and the mistake."""
     try:
-        document = read_yaml(read_settings(path), _meaning)
+        document = read_yaml(read_text(path), _meaning)
     except OSError as error:
         raise ConfigError(f"cannot read the config file {path}: {error.strerror}") from None
     except ValueError as reason:

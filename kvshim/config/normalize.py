@@ -15,13 +15,9 @@ from typing import Final
 
 from kvshim.config.errors import ConfigError
 from raft.paths import exists
+from raft.text_files import is_quoted, unquoted
 
 _BYTE_ORDER_MARK: Final = "\ufeff"
-_QUOTES: Final = frozenset(
-    {'""', "''", "\u201c\u201d", "\u201e\u201c", "\u2018\u2019", "\u201a\u2018"}
-)
-"""Pairs of quotes: straight, curly, and curly as in German."""
-
 _COMMENT: Final = re.compile(r"\s#")
 _UNDECODABLE: Final = re.compile("[\udc80-\udcff]")
 """How Python represents undecodable bytes in arguments and variables."""
@@ -29,10 +25,7 @@ _UNDECODABLE: Final = re.compile("[\udc80-\udcff]")
 
 def normalize_value(text: str) -> str:
     """The value without surrounding white space and one pair of quotes."""
-    text = text.strip(_BYTE_ORDER_MARK).strip()
-    if len(text) > 1 and text[0] + text[-1] in _QUOTES:
-        return text[1:-1].strip()
-    return text
+    return unquoted(text.strip(_BYTE_ORDER_MARK))
 
 
 def normalize_variable(text: str) -> str:
@@ -41,8 +34,7 @@ def normalize_variable(text: str) -> str:
     docker and systemd recognize comments only on lines of their own.
     """
     text = text.strip(_BYTE_ORDER_MARK).strip()
-    is_quoted = text[:1] + text[-1:] in _QUOTES
-    return normalize_value(text if is_quoted else _COMMENT.split(text, maxsplit=1)[0])
+    return normalize_value(text if is_quoted(text) else _COMMENT.split(text, maxsplit=1)[0])
 
 
 def check_utf8(text: str) -> None:

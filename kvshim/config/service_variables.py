@@ -11,12 +11,11 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.config.config_file import load_config_file
-from kvshim.config.decoding import decoded
 from kvshim.config.environment import CONFIG_FILE_VARIABLE
 from kvshim.config.errors import ConfigError
 from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.normalize import normalize_variable, resolve_data_dir
-from raft.paths import read_settings
+from raft.text_files import read_text
 
 VARIABLES: Final = Path("/etc/default/kvshim")
 
@@ -47,7 +46,7 @@ def is_service_backup_dir(url: str) -> bool:
 def service_variables() -> dict[str, str]:
     """The service's variables; empty without a service, or if the file cannot be read."""
     try:
-        return variables_in(variables_text(read_settings(VARIABLES)))
+        return variables_in(variables_text(VARIABLES))
     except OSError:
         return {}
 
@@ -57,12 +56,9 @@ def is_service_unreadable() -> bool:
     return os.path.exists(VARIABLES) and not os.access(VARIABLES, os.R_OK)
 
 
-def variables_text(data: bytes) -> str:
-    """Decode a file of variables. systemd accepts any bytes in a comment, so those are kept."""
-    try:
-        return decoded(data)
-    except ValueError:
-        return data.decode(errors="surrogateescape")
+def variables_text(path: Path) -> str:
+    """Read a file of variables, and keep invalid bytes, as in a comment. Raises `OSError`."""
+    return read_text(path, errors="surrogateescape")
 
 
 def service_setting(flag: str) -> str:

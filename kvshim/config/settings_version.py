@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Final, Self
 
 from kvshim.config.service_variables import variables_text
-from raft.paths import read_settings
 
 VERSION_FILE: Final = Path("/etc/kvshim/settings.version")
 
@@ -48,7 +47,7 @@ class SettingsVersion:
     def read(cls) -> Self:
         """This machine's. Unknown if it cannot be read."""
         try:
-            return cls.of(variables_text(read_settings(VERSION_FILE)).splitlines())
+            return cls.of(variables_text(VERSION_FILE).splitlines())
         except OSError:
             return cls()
 

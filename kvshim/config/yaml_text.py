@@ -12,7 +12,6 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final, cast
 
 from kvshim.base.lazy import LazyModule
-from kvshim.config.decoding import decoded
 from raft.paths import SETTINGS_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -39,21 +38,17 @@ type Meaning = Callable[[str, Value], object]
 """What a value means for a key, which includes its sections: `socket-options.reuse-port`."""
 
 
-def read_yaml(data: bytes, meaning: Meaning = lambda _, value: value) -> Value:
-    """Parse the one document in `data`. Raises ValueError with the reason and perhaps the line.
+def read_yaml(text: str, meaning: Meaning = lambda _, value: value) -> Value:
+    """Parse the one document in `text`. Raises ValueError with the reason and perhaps the line.
 
     A key may be repeated if its values have the same `meaning`.
     """
-    text = decoded(data)
-    # PyYAML's own scanner refuses tabs between tokens, which YAML allows and JSON writers emit.
-    use_libyaml = "\t" in text and yaml.__with_libyaml__
     try:
-        loader = cast(
-            "type[yaml.SafeLoader]", yaml.CSafeLoader if use_libyaml else yaml.SafeLoader
-        )(text)
+        # PyYAML's own scanner refuses tabs between tokens, which YAML allows and JSON writers emit.
+        loader = cast("yaml.SafeLoader", yaml.CSafeLoader(text))
         try:
             node = _only_document(loader)
-            refuse_expansion(node)
+            _refuse_expansion(node)
             return None if node is None else _value(loader, node, "", meaning)
         finally:
             loader.dispose()
@@ -65,7 +60,17 @@ def read_yaml(data: bytes, meaning: Meaning = lambda _, value: value) -> Value:
         raise ValueError("it is nested too deeply") from None
 
 
-def refuse_expansion(document: yaml.Node | None) -> None:
+def as_strings(value: Value) -> object:
+    """The same lists and mappings, with each scalar as its text."""
+    match value:
+        case list():
+            return list(map(as_strings, value))
+        case dict():
+            return {key: as_strings(item) for key, item in value.items()}
+    return "" if value is None else value.text
+
+
+def _refuse_expansion(document: yaml.Node | None) -> None:
     """Raise ValueError if a few lines of aliases stand for more than a file may hold."""
 
     @cache

@@ -6,13 +6,12 @@ They may hold tokens and passwords, so errors name the file and quote no value.
 import re
 import shlex
 from collections.abc import Iterator, Sequence
-from io import BytesIO, TextIOWrapper
 from pathlib import Path
 from typing import NamedTuple
 
 from kvshim.config.yaml_text import Scalar, Value, read_yaml
 from kvshim.host.distribution import DistributionError
-from raft.paths import read_settings
+from raft import text_files
 
 
 class SettingInFile(NamedTuple):
@@ -22,7 +21,7 @@ class SettingInFile(NamedTuple):
 
 def read_text(path: Path) -> str:
     try:
-        return TextIOWrapper(BytesIO(read_settings(path)), "utf-8", "replace").read()
+        return re.sub(r"\r\n?", "\n", text_files.read_text(path, errors="replace"))
     except OSError as error:
         raise DistributionError(f"cannot read {path}: {error.strerror or error}") from None
 
@@ -60,7 +59,7 @@ def is_true(text: str) -> bool:
 
 def parse_yaml(text: str, origin: Path) -> Value:
     try:
-        return read_yaml(text.encode(), lambda _key, _value: None)  # the last of equal keys wins
+        return read_yaml(text, lambda _key, _value: None)  # the last of equal keys wins
     except ValueError as error:
         line = re.search(r"line \d+", str(error))
         raise DistributionError(

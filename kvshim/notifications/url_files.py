@@ -9,14 +9,12 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import KvshimError
-from kvshim.config.decoding import decoded
-from raft.paths import read_settings
+from raft.text_files import QUOTES, read_text
 
 _URLS_MAX: Final = 1000
 """More lines are another kind of file, and each would become an error of its own."""
 _COMMENT: Final = re.compile(r"^\s*[#;].*|\s#.*")
 _INVISIBLE: Final = re.compile("[\ufeff\u200b\x1a]")
-_QUOTES: Final = "\"'“”‘’<>"
 
 
 class UrlFileError(KvshimError):
@@ -29,7 +27,7 @@ def read_urls(path: Path) -> dict[str, int]:
     try:
         if not stat.S_ISREG(path.stat().st_mode):  # it is read again for each message
             raise UrlFileError(wrong_kind)
-        text = decoded(read_settings(path))
+        text = read_text(path)
     except PermissionError:
         raise UrlFileError(
             f"cannot read {path}: Permission denied (kvshim install-service lets the service"
@@ -37,11 +35,9 @@ def read_urls(path: Path) -> dict[str, int]:
         ) from None
     except OSError as error:
         raise UrlFileError(f"cannot read {path}: {error.strerror}") from None
-    except ValueError as error:
-        raise UrlFileError(f"{path}: {error}") from None
     urls: dict[str, int] = {}
     for number, line in enumerate(_INVISIBLE.sub("", text).splitlines(), 1):
-        if url := _COMMENT.sub("", line).strip().strip(_QUOTES):
+        if url := _COMMENT.sub("", line).strip().strip(f"{QUOTES}<>"):
             urls.setdefault(url, number)
         if len(urls) > _URLS_MAX:
             raise UrlFileError(wrong_kind)

@@ -122,7 +122,7 @@ def test_client_of_a_bucket_refuses_a_large_file(large: Path, monkeypatch, name:
 def test_yaml_is_refused_if_its_aliases_expand_past_the_limit(text: str):
     expands = pattern(wording("settings_file.aliases"))
     with pytest.raises(ValueError, match=expands):
-        read_yaml(text.encode())
+        read_yaml(text)
     with pytest.raises(BadEncryptionConfig, match=expands):
         EncryptionConfig.parse(f"kind: EncryptionConfiguration\n{text}")
 

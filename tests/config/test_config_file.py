@@ -229,7 +229,7 @@ def test_missing_config_file_is_named():
 def test_config_file_with_undecodable_bytes_is_refused(tmp_path):
     path = tmp_path / "binary"
     path.write_bytes(b"name: \xff\xfe")
-    assert says(str(refusal([f"--config-file={path}"])), wording("config_file.invalid_yaml"))
+    assert says(str(refusal([f"--config-file={path}"])), wording("config_file.bad_encoding"))
 
 
 def test_config_file_with_listen_urls_alone_advertises_the_default(file):

@@ -105,7 +105,7 @@ def test_url_file_is_read_as_people_save_it(content, tmp_path):
         (None, "No such file or directory"),
         (b" \n", wording("datastore_url.file_empty")),
         (f"{URL}\n{URL}".encode(), wording("datastore_url.file_has_lines")),
-        (URL.encode() + b"\xff", wording("datastore_url.file_not_text")),
+        (URL.encode() + b"\xff", wording("config_file.bad_encoding", line=1, encoding="UTF-8")),
         (f"URL={URL}".encode(), wording("datastore_url.unknown_scheme")),
     ],
 )

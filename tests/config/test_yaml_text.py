@@ -79,11 +79,24 @@ def test_yaml_values_may_be_shared_by_an_anchor(tmp_path: Path) -> None:
     assert [notice.kind for notice in found.notices] == [NoticeKind.UNRECOGNIZED_KEY]
 
 
-@pytest.mark.parametrize(
-    "encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"]
-)
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
 def test_yaml_file_is_decoded_by_its_byte_order_mark(tmp_path: Path, encoding: str) -> None:
-    assert config_of(tmp_path, "name: Zoë\r\n", encoding).name == "Zoë"
+    assert config_of(tmp_path, "\ufeffname: Zoë\r\n", encoding).name == "Zoë"
+
+
+def test_yaml_file_without_a_byte_order_mark_is_utf_8(tmp_path: Path) -> None:
+    assert config_of(tmp_path, "name: Zoë\r\n", "utf-8").name == "Zoë"
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32"])
+def test_yaml_file_in_another_encoding_is_refused_by_cause(tmp_path: Path, encoding: str) -> None:
+    refusal = refusal_of(tmp_path, "name: a\n".encode(encoding))
+    assert refusal.endswith(wording("config_file.nul_bytes"))
+
+
+@pytest.mark.parametrize("indent", [" ", "\t"])
+def test_deeply_nested_yaml_is_refused(tmp_path: Path, indent: str) -> None:
+    assert "maximum nesting depth" in refusal_of(tmp_path, f"a:{indent}{'[' * 200_000}".encode())
 
 
 def test_yaml_file_in_a_legacy_code_page_is_refused_with_the_line(tmp_path: Path) -> None:
@@ -102,7 +115,8 @@ def test_yaml_file_in_a_legacy_code_page_is_refused_with_the_line(tmp_path: Path
             "name: a\ndata-dir:\u00a0/kv\n".encode(),
             wording("config_file.no_break_space", line=2),
         ),
-        (b"name: a\x00b\n", wording("config_file.control_character", character="0x0")),
+        (b"name: a\x00b\n", wording("config_file.nul_bytes")),
+        (b"name: a\x01b\n", wording("config_file.control_character", character="0x1")),
         (
             b"[a]: b\n",
             wording(

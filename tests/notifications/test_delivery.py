@@ -45,7 +45,7 @@ async def smtp(mails, reader, writer):
     writer.close()
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
 def test_url_file_is_read_as_editors_save_it(tmp_path, encoding, newline):
     lines = ["# für uns", "", " a://b/#room\t# chat", '"c://d"\u00a0', "; off://e", "c://d"]
@@ -59,6 +59,9 @@ def test_unusable_url_file_is_refused_by_cause(tmp_path):
         read_urls(tmp_path / "urls")
     with pytest.raises(UrlFileError, match=pattern(wording("notify.not_a_file"))):
         read_urls(tmp_path)
+    (tmp_path / "urls").write_text("a://b", encoding="utf-16-le")
+    with pytest.raises(UrlFileError, match=pattern(wording("config_file.nul_bytes"))):
+        read_urls(tmp_path / "urls")
 
 
 @pytest.mark.long

@@ -4,6 +4,7 @@ One key encrypts all of a cluster's backups. It comes from a key file written by
 derived from a passphrase and the cluster's id. `age -d -i KEY` decrypts the files without kvshim.
 """
 
+import codecs
 import hashlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -16,8 +17,8 @@ from kvshim.backup.layout.passphrase_doubts import Doubt, doubt_about
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.base.errors import KvshimError
 from kvshim.base.lazy import LazyModule, install_advice
-from kvshim.config.decoding import decoded
 from raft.paths import read_settings
+from raft.text_files import NUL_BYTES, decode_text
 
 if TYPE_CHECKING:
     import pyrage
@@ -181,13 +182,13 @@ async def keyring_in(key_file: str) -> Keyring:
 
 
 def read_keyring(path: Path) -> Keyring:
-    """Read a key file, in any common encoding. Raises `KeyFileError`.
+    """Read a key file. Raises `KeyFileError`.
 
     Returns its keys, and then its other lines as one passphrase. The first secret is used for new
     backups.
     """
     try:
-        text = decoded(data := read_settings(path))
+        text = decode_text(data := read_settings(path))
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or error
         raise KeyFileError(f"cannot read the backup key file {path}: {reason}") from None
@@ -196,10 +197,14 @@ def read_keyring(path: Path) -> Keyring:
 
 def keyring_of(text: str, path: Path, data: bytes = b"") -> Keyring:
     """`read_keyring` for a file's text, and its `data` if not UTF-8. Raises `KeyFileError`."""
-    whole, data = _keyring(text, path), data or text.encode(errors="surrogateescape")
+    data = data or text.encode(errors="surrogateescape")
+    # 0.8.0 read these as UTF-16 or UTF-32, and so as another passphrase. It kept any other NUL.
+    if 0 in data[:2] or data.startswith(codecs.BOM_UTF32_LE):
+        raise KeyFileError(f"cannot read the backup key file {path}: {NUL_BYTES}")
+    whole = _keyring(text, path)
     with suppress(ValueError, KeyFileError):
         if len(data) > _PASSPHRASE_BYTES:
-            start = _keyring(decoded(data[:_PASSPHRASE_BYTES]), path)
+            start = _keyring(decode_text(data[:_PASSPHRASE_BYTES]), path)
             return Keyring((*start.secrets, *whole.secrets), whole.doubts)
     return whole
 

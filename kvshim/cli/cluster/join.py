@@ -41,7 +41,6 @@ from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.own_address import PEER_PORT
 from kvshim.config import ClusterState, Config, LoadedConfig, load
 from kvshim.config.arguments import parse_arguments
-from kvshim.config.decoding import decoded
 from kvshim.config.environment import as_flags, given_variables
 from kvshim.config.flag import Passing
 from kvshim.config.flag_tables import BY_NAME, env_name
@@ -51,7 +50,8 @@ from kvshim.config.url import ANYWHERE, Scheme, Url, parse_urls
 from kvshim.host import service_settings, service_state
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
-from raft.paths import exists, read_settings
+from raft.paths import exists
+from raft.text_files import read_text
 
 SYNTAX = Syntax(
     "HOST:PORT[#TOKEN] [options] [flags]",
@@ -260,11 +260,10 @@ def _token_text(options: _JoinOptions) -> str:
         text = options.token
     elif options.token_file:
         try:
-            text = decoded(read_settings(Path(options.token_file)))
-        except (OSError, ValueError) as error:
-            reason = getattr(error, "strerror", None) or error
+            text = read_text(Path(options.token_file))
+        except OSError as error:
             raise CommandUsageError(
-                f"cannot read the token from {options.token_file}: {reason}"
+                f"cannot read the token from {options.token_file}: {error.strerror or error}"
             ) from None
     elif sys.stdin.isatty():
         text = _read_token(_ask_for_token)

@@ -45,7 +45,8 @@ from kvshim.inspection.source import Moment
 from kvshim.inspection.store_source import StoreSource
 from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.backend.saved_store import is_store
-from raft.paths import exists, is_dir, read_settings
+from raft.paths import exists, is_dir
+from raft.text_files import read_text
 
 
 @dataclass(frozen=True, slots=True)
@@ -330,7 +331,7 @@ def _encryption(path: Path | None) -> EncryptionConfig | None:
         return None
     refuse_unreadable(path)
     try:
-        return EncryptionConfig.parse(read_settings(path))
+        return EncryptionConfig.parse(read_text(path))
     except OSError as error:
         raise KvshimError(f"cannot read {path}: {error.strerror or error}") from None
     except BadEncryptionConfig as error:

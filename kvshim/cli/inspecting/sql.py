@@ -22,6 +22,7 @@ from kvshim.inspection.kubernetes.values import Secrets
 from kvshim.inspection.periods import When
 from kvshim.inspection.query import QueryResult, query
 from kvshim.store.backend.query_sandbox import Cell, Limits
+from raft.text_files import decode_text
 
 _QUERY_BYTES_MAX: Final = 1 << 20
 _PADDED_CHARACTERS_MAX: Final = 100
@@ -99,7 +100,10 @@ def _read_query() -> str:
     text = sys.stdin.buffer.read(_QUERY_BYTES_MAX + 1)
     if len(text) > _QUERY_BYTES_MAX:
         raise CommandUsageError("the query on stdin is longer than 1 MiB: check the input")
-    return text.decode("utf-8-sig", errors="surrogateescape")
+    try:
+        return decode_text(text, errors="surrogateescape")
+    except ValueError as reason:
+        raise CommandUsageError(f"cannot read the query on stdin: {reason}") from None
 
 
 def _text(cell: Cell) -> str:

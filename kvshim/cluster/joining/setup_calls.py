@@ -27,7 +27,6 @@ from kvshim.pki import operations
 from kvshim.pki.decoding import decode
 from kvshim.pki.files import Pki
 from kvshim.pki.peer_identity import authorize
-from raft.paths import read_settings
 from raft.transport.options import CallPeer, Hello, PeerCertificate, Purpose
 from raft.types import MemberId
 
@@ -89,6 +88,6 @@ def _managed_by_setup(config: Config) -> SetupReply:
     for name, path in MANAGED_FILES.items():
         if settings[name] == str(path):
             with os_errors_as(KvshimError, f"it cannot read its {path}"):
-                files[name] = variables_text(read_settings(path))
+                files[name] = variables_text(path)
     credentials = credentials_for(settings["backup-to"], os.environ)
     return SetupReply(settings, files, credentials, changes=SettingsVersion.read().changes)

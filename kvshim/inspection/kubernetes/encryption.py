@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from kvshim.config.yaml_text import refuse_expansion
+from kvshim.config.yaml_text import as_strings, read_yaml
 from kvshim.inspection.kubernetes import cbor, compression
 from kvshim.inspection.kubernetes.paths import lookup
 
@@ -51,19 +51,12 @@ class EncryptionConfig:
     keys: tuple[_Key, ...]
 
     @classmethod
-    def parse(cls, text: str | bytes) -> EncryptionConfig:
+    def parse(cls, text: str) -> EncryptionConfig:
         """Read the file of kube-apiserver's `--encryption-provider-config`, as YAML or JSON."""
-        import yaml
-
         try:
-            refuse_expansion(yaml.compose(text, yaml.BaseLoader))
-            document = yaml.load(text, yaml.BaseLoader)  # all strings: a key may be named 007
-        except (yaml.YAMLError, RecursionError) as error:
-            mark = getattr(error, "problem_mark", None)
-            where = f" at line {mark.line + 1}" if mark else ""
-            raise BadEncryptionConfig(f"invalid YAML{where}") from None
-        except ValueError as error:
-            raise BadEncryptionConfig(str(error)) from None
+            document = as_strings(read_yaml(text, lambda _key, _value: None))
+        except ValueError as reason:
+            raise BadEncryptionConfig(f"invalid YAML: {reason}") from None
         if lookup(document, ("kind",)) != "EncryptionConfiguration":
             raise BadEncryptionConfig(
                 "not an EncryptionConfiguration: "

@@ -5,7 +5,9 @@ from pathlib import Path
 import pytest
 
 from kvshim.backup.layout.encryption import KeyFileError, key_of, keyring_of, read_keyring
+from kvshim.base.errors import KvshimError
 from kvshim.cli.cluster.setup.plan import read_text
+from tests.support.messages import pattern, wording
 
 WORDS = "correct horse battery"
 
@@ -59,3 +61,15 @@ def test_passphrase_yields_the_same_key_as_ever():
     assert key_of(f"\u201d{WORDS} \u2014 gr\u00f6\u00dfer", 0x1234) == (
         "AGE-SECRET-KEY-185C26LEDKU7U7DQZCC8NEVUG3J8CG0SFFURLKTZ3GQRXYJC6YD8SPP8QSE"
     )
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
+def test_encoding_that_is_no_longer_read_yields_no_passphrase(tmp_path: Path, encoding: str):
+    mark = "\ufeff" if "32" in encoding else ""
+    (file := tmp_path / "key").write_bytes(f"{mark}{WORDS}\n".encode(encoding))
+    nul, invalid = wording("config_file.nul_bytes"), wording("config_file.bad_encoding")
+    reason = pattern(invalid if encoding == "utf-32-be" else nul)
+    with pytest.raises(KeyFileError, match=reason):
+        read_keyring(file)
+    with pytest.raises(KvshimError, match=pattern(nul)):
+        keyring_of(read_text(file), file)  # as `kvshim setup` does

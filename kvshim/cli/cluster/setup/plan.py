@@ -27,7 +27,7 @@ from kvshim.config.service_variables import (
 from kvshim.config.settings_version import VERSION_FILE, SettingsVersion
 from kvshim.config.values import parse_duration
 from kvshim.host import service_settings, service_state
-from raft.paths import exists, read_settings
+from raft.paths import exists
 
 
 @dataclass(slots=True, repr=False)
@@ -201,6 +201,6 @@ def _give_to_service(path: Path) -> None:
 
 
 def read_text(path: Path) -> str:
-    """A file in any common encoding. Raises `KvshimError`."""
+    """A file's text. Raises `KvshimError`."""
     with os_errors_as(KvshimError, f"cannot read {path}"):
-        return variables_text(read_settings(path))
+        return variables_text(path)
