@@ -5,16 +5,16 @@ mount. Only Linux lists its mounts; elsewhere the count stays until the work end
 """
 
 import os
-import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import Final
 
+from raft.mounts import read_mounts
+
 HANGING_MAX: Final = 4
 
-_MOUNTS: Final = Path("/proc/self/mountinfo")
 _LINKS_MAX: Final = 40
 
 type IsRunning = Callable[[], bool]
@@ -28,7 +28,7 @@ class HungWork:
         self._paths: list[Path] = []
         with suppress(OSError):  # the working directory is gone
             self._paths = [Path(os.path.abspath(path)) for path in paths]
-        self._last_read: frozenset[bytes] = frozenset()
+        self._last_read: frozenset[int] = frozenset()
         self._mounts = self.mounts()
         self._abandoned: set[IsRunning] = set()
 
@@ -42,16 +42,15 @@ class HungWork:
             self._mounts, self._abandoned = mounts, set()
         return self._abandoned.add
 
-    def mounts(self) -> frozenset[bytes]:
+    def mounts(self) -> frozenset[int]:
         """The ids of the mounts on the way to the paths. Does not touch them."""
         try:
-            lines = _MOUNTS.read_bytes().splitlines() if self._paths else []
+            mounts = read_mounts() if self._paths else []
         except OSError:
             return self._last_read
         places = [place for path in self._paths for place in list(_places(path))]
-        folders = {_escaped(folder) for place in places for folder in (place, *place.parents)}
-        rows = (line.split(b" ", 5) for line in lines)
-        self._last_read = frozenset(row[0] for row in rows if row[4] in folders)
+        folders = {folder for place in places for folder in (place, *place.parents)}
+        self._last_read = frozenset(mount.id for mount in mounts if mount.point in folders)
         return self._last_read
 
     def follow_links(self) -> None:
@@ -79,7 +78,3 @@ def hung_work(_kind: str, *paths: Path) -> HungWork:
 def _places(path: Path) -> set[Path]:
     """The path, and where its symbolic links have led."""
     return {path}
-
-
-def _escaped(folder: Path) -> bytes:
-    return re.sub(rb"[ \t\n\\]", lambda special: b"\\%03o" % ord(special[0]), bytes(folder))

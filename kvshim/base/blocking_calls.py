@@ -52,7 +52,7 @@ class BlockingCalls:
 
         Raises `CallTimeout`, and `OSError` if no thread can start.
         """
-        mounts: set[bytes] = set()
+        mounts: set[int] = set()
 
         def run() -> T:
             mounts.update(self._hung.mounts())
@@ -74,7 +74,7 @@ class BlockingCalls:
             raise
         return call.result()
 
-    async def _wait_while_mounted(self, ended: asyncio.Future[None], mounts: set[bytes]) -> None:
+    async def _wait_while_mounted(self, ended: asyncio.Future[None], mounts: set[int]) -> None:
         """A large copy may take hours, but is not worth waiting for once its mount is gone."""
         while True:
             await asyncio.wait([ended], timeout=_MOUNT_POLL_SECONDS)

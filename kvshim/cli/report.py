@@ -39,6 +39,7 @@ from kvshim.cluster.operator.local_nodes import process_of
 from kvshim.config.service_variables import is_service_data_dir
 from kvshim.config.values import parse_strings
 from kvshim.store.backend.disk_reserve import disk_usage, existing, is_read_only
+from raft.mounts import read_mounts
 from raft.paths import is_file
 
 SECTION_SECONDS_MAX = 15.0
@@ -181,14 +182,10 @@ def _disk(data_dir: Path) -> Iterator[str]:
     free, size = disk_usage(folder)
     access = "read-only" if is_read_only(folder) else "writable"
     yield f"{format_size(free)} free of {format_size(size)}, {access}"
-    mounts = (line.split() for line in _text(Path("/proc/self/mounts")).splitlines())
-    # Not the source or the options, which may hold a share's password.
-    yield from (f"{each[2]} on {each[1]}" for each in mounts if _is_above(each[1], folder))
-
-
-def _is_above(mount_point: str, folder: Path) -> bool:
-    """Is the folder under this mount point? Does not touch the mount, which may hang."""
-    return folder.resolve().is_relative_to(mount_point.replace(r"\040", " "))
+    with suppress(OSError):  # only Linux tells
+        above = [each for each in read_mounts() if folder.resolve().is_relative_to(each.point)]
+        # Not the source or the options, which may hold a share's password.
+        yield from (f"{each.kind} on {each.point}" for each in above)
 
 
 def _memory(process: Path | None) -> Iterator[str]:

@@ -34,6 +34,7 @@ from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import read_member
 from kvshim.store.backend.own_files import LOCK_NAME, inside
 from raft.interface import LogError
+from raft.mounts import read_mounts
 from raft.storage.entry_file import entries_path
 from raft.storage.summary import summarize
 
@@ -89,16 +90,15 @@ def _new_mount_point(path: Path, covered_fd: int) -> str:
     with suppress(OSError), ExitStack() as stack:
         stack.callback(os.close, copy_fd := os.open(path, os.O_RDONLY))
         if (mount := _mount_id(copy_fd)) != _mount_id(covered_fd):
-            for line in Path("/proc/self/mountinfo").read_bytes().splitlines():
-                if (fields := line.split(b" "))[0] == mount and fields[4] != b"/":
-                    # The kernel writes a space or a backslash as an octal escape.
-                    return os.fsdecode(fields[4].decode("unicode_escape").encode("latin-1"))
+            for each in read_mounts():
+                if each.id == mount and each.point != Path("/"):
+                    return str(each.point)
     return ""
 
 
-def _mount_id(descriptor: int) -> bytes:
+def _mount_id(descriptor: int) -> int | None:
     found = re.search(rb"mnt_id:\s*(\d+)", Path(f"/proc/self/fdinfo/{descriptor}").read_bytes())
-    return found[1] if found else b""
+    return int(found[1]) if found else None
 
 
 def become_waiter(lock_fd: int, directory_fd: int) -> None:

@@ -142,8 +142,10 @@ MOUNT_OPTION = wording("backup_access.mount_option", uid=2379, mount="/mnt/my na
 )
 def test_advice_about_an_owner_fits_the_file_system(tmp_path, monkeypatch, mount, expected):
     mounts = ["/dev/sda1 / ext4 rw", "systemd-1 {} autofs rw", mount, "none /mnt/my tmpfs rw"]
-    (file := tmp_path / "mounts").write_text("\n".join(mounts).replace("{}", r"/mnt/my\040nas"))
-    monkeypatch.setattr(access, "MOUNTS", file)
+    fields = map(str.split, mounts)
+    lines = (f"1 1 0:1 / {point} {mode} - {kind} {of} rw" for of, point, kind, mode in fields)
+    (file := tmp_path / "mounts").write_text("\n".join(lines).replace("{}", r"/mnt/my\040nas"))
+    monkeypatch.setattr("raft.mounts.MOUNTINFO", file)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     steps = access.owner_steps(Path("/mnt/my nas/kvshim"), 2379)
     assert all(says(one_line([step]), text) for step, text in zip(steps, expected, strict=True))

@@ -1,15 +1,11 @@
 """Does this machine serve the destination? Then both would fail together. Functions block."""
 
-import os
 import re
 import socket
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
-from raft.paths import exists
-
-MOUNTS: Final = Path("/proc/self/mountinfo")
+from raft.mounts import read_mounts
 
 _SHARED: Final = r"nfs4?|cifs|smb3|ceph|lustre|gfs2|ocfs2|9p|virtiofs|vboxsf|fuse(\..*)?"
 """Types of file systems that another machine may serve."""
@@ -20,14 +16,14 @@ def is_local_device(device: int) -> bool:
 
     Looks up the device, not a path: a bind mount in a container has that of its source.
     """
-    if not exists(MOUNTS):
+    try:
+        mounts = read_mounts()
+    except FileNotFoundError:
         return False  # only Linux tells
-    for line in MOUNTS.read_text(errors="replace").splitlines():
-        mount, _, source = line.partition(" - ")
-        is_same = mount.split()[2:3] == [f"{os.major(device)}:{os.minor(device)}"]
-        if is_same and re.fullmatch(_SHARED, source.split()[0]):
-            server = re.search(r"[ ,]addr=([^,]+)", source)
-            return server is not None and is_local_host(server[1])
+    for mount in mounts:
+        if mount.device == device and re.fullmatch(_SHARED, mount.kind):
+            servers = (each[5:] for each in mount.options if each.startswith("addr="))
+            return any(map(is_local_host, servers))
     return True
 
 

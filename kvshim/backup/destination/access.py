@@ -4,11 +4,11 @@ import os
 import pwd
 import re
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import chain, count
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from kvshim.advice.detection import own_runner
 from kvshim.advice.machine import Machine
@@ -17,23 +17,16 @@ from kvshim.backup.destination.destinations import DestinationError
 from kvshim.base.advice import Step
 from kvshim.base.text import shell
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
+from raft.mounts import Mount, read_mounts
 
 _OWN_NAME: Final = re.compile(r"kvshim-backups|unfinished|[0-9a-f]{16}")
 """kvshim's entries in a backup folder. The others keep their owner."""
 
-MOUNTS: Final = Path("/proc/self/mounts")
 _WITHOUT_OWNERS: Final = ("cifs", "smb3", "vfat", "exfat", "fuseblk", "vboxsf")
 """File systems on which a mount option decides who owns all files."""
 
 SHARED_UID: Final = 2379
 """Probably free on all members: `useradd` counts down from 999, or up from 1000."""
-
-
-class _Mount(NamedTuple):
-    source: str
-    point: Path
-    kind: str
-    options: Sequence[str]
 
 
 @contextmanager
@@ -105,13 +98,13 @@ def owner_steps(folder: Path, uid: int) -> list[Step]:
     return [Step(text, command), *[otherwise] * mount.kind.startswith("fuse")]
 
 
-def _mount_of(folder: Path) -> _Mount:
-    found = _Mount("", Path("/"), "", ())
+def _mount_of(folder: Path) -> Mount:
+    found = Mount(0, 0, Path("/"), "", "", ())
     with suppress(OSError):  # only Linux tells
-        for line in MOUNTS.read_text(errors="replace").splitlines():
-            source, point, kind, options = (w.replace(r"\040", " ") for w in line.split(" ")[:4])
-            if folder.resolve().is_relative_to(point) and Path(point).is_relative_to(found.point):
-                found = _Mount(source, Path(point), kind, options.split(","))
+        place = folder.resolve()
+        for mount in read_mounts():
+            if place.is_relative_to(mount.point) and mount.point.is_relative_to(found.point):
+                found = mount
     return found
 
 

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -20,8 +19,7 @@ from kvshim.store.exchange import buckets
 from kvshim.store.exchange.buckets import InvalidEtcdFile
 from kvshim.store.exchange.etcd_dir import open_etcd_file, read_wal, store_of, try_lock, voters_of
 from kvshim.store.exchange.etcd_wal import EtcdWal
-
-_MOUNTS: Final = Path("/proc/self/mountinfo")
+from raft.mounts import read_mounts
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +123,6 @@ def _members(file: BboltFile, wal: EtcdWal) -> list[Member]:
 
 def _is_mount_point(path: Path) -> bool:
     """`ismount` misses a bind mount within one file system."""
-    name = os.fsencode(os.path.realpath(path)).replace(b" ", rb"\040")
     with suppress(OSError):
-        return any(line.split(b" ")[4] == name for line in _MOUNTS.read_bytes().splitlines())
+        return Path(os.path.realpath(path)) in {mount.point for mount in read_mounts()}
     return os.path.ismount(path)

@@ -8,6 +8,7 @@ import pytest
 
 from kvshim.backup.ballots import locality
 from kvshim.backup.destination.object_settings import CLOUDS, endpoint_host
+from raft import mounts
 
 
 @pytest.mark.parametrize(
@@ -25,9 +26,9 @@ from kvshim.backup.destination.object_settings import CLOUDS, endpoint_host
     ],
 )
 def test_bind_mount_is_judged_by_its_type_and_server(source, is_local, tmp_path, monkeypatch):
-    monkeypatch.setattr(locality, "MOUNTS", tmp_path / "mountinfo")
+    monkeypatch.setattr(mounts, "MOUNTINFO", tmp_path / "mountinfo")
     monkeypatch.setattr(locality, "is_local_host", lambda host: host == "own")
-    locality.MOUNTS.write_text(
+    mounts.MOUNTINFO.write_text(
         "20 1 0:5 / / rw - nfs nas:/root rw,addr=other\n"
         f"21 20 0:52 /kvshim /my\\040backups rw shared:1 - {source}\n"
     )
