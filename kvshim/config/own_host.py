@@ -2,6 +2,7 @@
 
 import errno
 import socket
+from contextlib import suppress
 from typing import Final
 
 _REMOTE_HOSTS: Final = ("192.0.2.1", "2001:db8::1")
@@ -27,6 +28,24 @@ def source_host(remote: str) -> str | None:
 
 
 def is_own_host(host: str) -> bool:
+    """Is the address, or one that the name resolves to, this machine's? A name may block.
+
+    Sends nothing to the host. A bind alone would accept any address with `ip_nonlocal_bind`,
+    which is common beside keepalived.
+    """
+    with suppress(OSError, UnicodeError):  # a proxy may know the name
+        found = socket.getaddrinfo(host, _DISCARD_PORT, type=socket.SOCK_DGRAM)
+        for family, kind, _, _, address in found:
+            with suppress(OSError), socket.socket(family, kind) as probe:
+                if family == socket.AF_INET:  # IPv6 prefers the same address by itself
+                    probe.bind((address[0], 0))
+                probe.connect(address)
+                if probe.getsockname()[0] == probe.getpeername()[0]:
+                    return True
+    return False
+
+
+def can_listen_at(host: str) -> bool:
     """Could this machine listen at the address, or at what the name resolves to? May block."""
     return _bind_error(host) is None
 

@@ -10,13 +10,13 @@ from datetime import timedelta
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from kvshim.backup.ballots.locality import is_local_host
 from kvshim.backup.destination.destinations import DestinationError, LostFile
 from kvshim.backup.destination.object_clients import RequestTimes
 from kvshim.backup.destination.object_settings import CLOUDS, endpoint_host
 from kvshim.backup.destination.object_store import ObjectStore
 from kvshim.backup.layout.names import ballot_folder, ballots_named
 from kvshim.cluster.tie_breaker.ballots import CLAIM, BallotBox, BallotFiles
+from kvshim.config.own_host import is_own_host
 from raft.transport.resolver import FRESH_SECONDS, Resolver
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ class ObjectBallotBox(BallotBox):
         return DEAD_NAME_SERVER_SECONDS if is_slow else 0.0
 
     async def is_local(self) -> bool:
-        return bool(self._host) and any(map(is_local_host, await self._addresses()))
+        return bool(self._host) and any(map(is_own_host, await self._addresses()))
 
     async def _addresses(self) -> tuple[str, ...]:
         try:

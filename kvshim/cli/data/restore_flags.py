@@ -24,7 +24,7 @@ from kvshim.config.flag import Passing
 from kvshim.config.flag_tables import names_with
 from kvshim.config.joiner_flags import retention_flags
 from kvshim.config.model import QUOTA_BYTES_DEFAULT
-from kvshim.config.own_host import is_own_host
+from kvshim.config.own_host import can_listen_at
 from kvshim.config.url import ANYWHERE, Url, bind_problem, parse_url
 from kvshim.host import service_settings, service_state
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -232,7 +232,7 @@ def client_urls(old: OldCluster) -> list[Url]:
 def _client_settings(old: OldCluster, address: Url) -> dict[str, str]:
     member = _replaced_member(old, address) or next(iter(old.members), Member())
     urls = [
-        url if url.is_local or is_own_host(url.host) else replace(url, host=address.host)
+        url if url.is_local or can_listen_at(url.host) else replace(url, host=address.host)
         for url in _urls(member.client_urls)
     ]
     recorded = _recorded(old, address)

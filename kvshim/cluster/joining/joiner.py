@@ -35,7 +35,7 @@ from kvshim.cluster.membership.member_calls import (
 )
 from kvshim.cluster.membership.removal import refuse_removed
 from kvshim.config import Config
-from kvshim.config.own_host import is_own_host, own_host
+from kvshim.config.own_host import can_listen_at, is_own_host, own_host
 from kvshim.config.url import ANYWHERE, Url, parse_url
 from kvshim.pb.kvshim.join_pb2 import (
     ChallengeAnswer,
@@ -505,6 +505,6 @@ def host_of_member(address: str, joined: Joined) -> str:
 def listen_url(url: Url) -> Url:
     """The listen address for an advertised `url`, which may have a host name or a NAT address."""
     with suppress(ValueError):  # a host name
-        if url.is_local or is_own_host(str(ip_address(url.host))):
+        if url.is_local or can_listen_at(str(ip_address(url.host))):
             return url
     return replace(url, host=ANYWHERE)

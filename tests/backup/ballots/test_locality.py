@@ -8,6 +8,7 @@ import pytest
 
 from kvshim.backup.ballots import locality
 from kvshim.backup.destination.object_settings import CLOUDS, endpoint_host
+from kvshim.config.own_host import can_listen_at, is_own_host
 from raft import mounts
 
 
@@ -27,7 +28,7 @@ from raft import mounts
 )
 def test_bind_mount_is_judged_by_its_type_and_server(source, is_local, tmp_path, monkeypatch):
     monkeypatch.setattr(mounts, "MOUNTINFO", tmp_path / "mountinfo")
-    monkeypatch.setattr(locality, "is_local_host", lambda host: host == "own")
+    monkeypatch.setattr(locality, "is_own_host", lambda host: host == "own")
     mounts.MOUNTINFO.write_text(
         "20 1 0:5 / / rw - nfs nas:/root rw,addr=other\n"
         f"21 20 0:52 /kvshim /my\\040backups rw shared:1 - {source}\n"
@@ -37,17 +38,18 @@ def test_bind_mount_is_judged_by_its_type_and_server(source, is_local, tmp_path,
 
 
 def test_loopback_is_local():
-    assert locality.is_local_host("localhost")
+    assert is_own_host("localhost")
 
 
 def test_address_that_can_only_be_bound_is_not_local(monkeypatch):
     monkeypatch.setattr(socket.socket, "connect", Mock(side_effect=OSError))
-    assert not locality.is_local_host("127.0.0.1")
+    assert can_listen_at("127.0.0.1")
+    assert not is_own_host("127.0.0.1")
 
 
 def test_name_that_only_a_proxy_knows_is_not_local(monkeypatch):
     monkeypatch.setattr(socket, "getaddrinfo", Mock(side_effect=socket.gaierror))
-    assert not locality.is_local_host("localhost")
+    assert not is_own_host("localhost")
 
 
 @pytest.mark.parametrize(
