@@ -17,7 +17,6 @@ from kvshim.advice.node_setup import NodeSetup
 from kvshim.backup.destination.destinations import (
     Destination,
     DestinationError,
-    path_of,
     redacted_url,
 )
 from kvshim.backup.destination.folder_owner import ID_NAME, as_owner, owner_instead_of_root
@@ -32,7 +31,7 @@ from kvshim.cli.admin_options import CommandUsageError, FilePath, node_at, refus
 from kvshim.cli.output import say
 from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.operator.admin_socket import AdminError, NoAnswer
-from kvshim.config.backup_url import check_backup_url
+from kvshim.config.backup_url import BackupUrl, check_backup_url
 from kvshim.config.managed_files import CONNECTION_VARIABLE
 from kvshim.config.normalize import normalize_variable
 from kvshim.config.service_variables import is_service_data_dir, service_setting, service_variables
@@ -165,13 +164,6 @@ def read_keys(key_files: Sequence[Path]) -> Keyring:
     return keys
 
 
-def folder_of(url: str) -> Path | None:
-    """The local path that a URL or a path names; None for an object store."""
-    if url.partition("://")[1] and not url.startswith("file://"):
-        return None
-    return path_of(url)
-
-
 def holds_backups(folder: Path) -> bool:
     """Was the folder ever used for backups? Raises `KvshimError` if this user may not read it."""
     if not owner_instead_of_root(folder):
@@ -194,7 +186,7 @@ def refuse_backup_file(path: Path) -> None:
 
 async def open_backups(url: str) -> Destination:
     """Open a backup destination for reading, and never create one. Raises `KvshimError`."""
-    folder = folder_of(url)
+    folder = BackupUrl(url).folder
     if folder is None:
         try:
             check_backup_url(url)

@@ -30,6 +30,7 @@ from kvshim.cli.systemd import ServiceError, quoted
 from kvshim.cluster.operator.admin_socket import AdminError, NotBegun
 from kvshim.config import ClusterState, LoadedConfig, UsageError, load
 from kvshim.config.arguments import parse_arguments
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.build_datastore import checked_endpoint
 from kvshim.config.environment import as_flags
 from kvshim.config.flag_tables import BY_NAME, env_name
@@ -310,7 +311,7 @@ def _raise_wait(data_dir: Path) -> None:
 
 def _make_local_backup_folder(backup_to: str, user: str) -> None:
     """A joining node inherits only the flag. Any other folder may be on an unmounted share."""
-    folder = Path(backup_to.removeprefix("file://"))
+    folder = BackupUrl(backup_to).written_path
     if folder == SERVICE_BACKUP_DIR and not os.path.lexists(folder):
         folder.mkdir(mode=0o700, parents=True)
         shutil.chown(folder, user)
@@ -433,8 +434,8 @@ def _drop_in_sections(data_dir: Path, user: str, backup_to: str) -> Iterator[str
     elif data_dir.is_symlink():
         # systemd refuses a link as StateDirectory. With "-", the node reports a missing disk.
         yield f"StateDirectory=\nReadWritePaths=-{data_dir}\n"
-    folder = backup_to.removeprefix("file://")
-    if folder.startswith(_PROTECTED):
-        yield f"ReadWritePaths=-{quoted(Path(folder))}\n"
-    elif folder.startswith("/"):  # systemd would hang with a share in ReadWritePaths= (ADR 0053)
+    folder = BackupUrl(backup_to).written_path
+    if f"{folder}/".startswith(_PROTECTED):
+        yield f"ReadWritePaths=-{quoted(folder)}\n"
+    elif folder.is_absolute():  # systemd would hang with a share in ReadWritePaths= (ADR 0053)
         yield "ProtectSystem=full\n"

@@ -1,10 +1,13 @@
-"""Checks the value of `--backup-to`. Reads only the working directory."""
+"""A backup destination as users name it, such as the value of `--backup-to`."""
 
 import re
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-OBJECT_STORES: Final = ("s3://", "gs://", "az://")
+from kvshim.config.normalize import expand_path
+
+_OBJECT_STORES: Final = ("s3://", "gs://", "az://")
 
 CLOUD_FILES: Final = (
     "AWS_WEB_IDENTITY_TOKEN_FILE",
@@ -19,6 +22,33 @@ SECRETS: Final = re.compile(r"//(?:[^/@]*:.*|[^/@]*)@")
 """A user name in a URL, with or without a password, which may contain a slash."""
 
 
+@dataclass(frozen=True, slots=True)
+class BackupUrl:
+    """A bucket's URL, a `file://` URL or a path. It may be invalid: see `check_backup_url`."""
+
+    text: str
+
+    @property
+    def is_object_store(self) -> bool:
+        return self.text.startswith(_OBJECT_STORES)
+
+    @property
+    def written_path(self) -> Path:
+        """The path as it is written, for another user or machine. Not absolute for a bucket."""
+        return Path(self.text.removeprefix("file://"))
+
+    @property
+    def path(self) -> Path:
+        """The path with `~` expanded. Raises `ConfigError`."""
+        return expand_path(str(self.written_path))
+
+    @property
+    def folder(self) -> Path | None:
+        """`path`, or None for any URL but `file://`."""
+        scheme, separator, _ = self.text.partition("://")
+        return None if separator and scheme != "file" else self.path
+
+
 def check_backup_url(url: str) -> None:
     """Raise ValueError with the reason if the URL is not a valid destination."""
     scheme, separator, rest = url.partition("://")
@@ -28,7 +58,7 @@ def check_backup_url(url: str) -> None:
     elif scheme == "file":
         if not rest.startswith("/"):
             raise ValueError("use file:///PATH, or just the path")
-    elif not url.startswith(OBJECT_STORES):
+    elif not url.startswith(_OBJECT_STORES):
         raise ValueError("unsupported scheme: use s3://, gs://, az://, file:// or a directory")
     elif SECRETS.search(url):
         raise ValueError("the URL contains credentials: pass them in environment variables")

@@ -12,7 +12,7 @@ from itertools import chain
 
 from kvshim.base.lazy import install_advice
 from kvshim.base.text import shell
-from kvshim.config.backup_url import OBJECT_STORES
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.ciphers import KNOWN_SUITES
 from kvshim.config.errors import ConfigError
 from kvshim.config.model import ClusterState, Config, SetupFor, TlsVersion, TransportKind
@@ -96,7 +96,7 @@ def _check_backup_libraries(config: Config) -> None:
     if config.backup is None:
         return
     for flag, is_needed, library in (
-        ("backup-to", config.backup.url.startswith(OBJECT_STORES), "obstore"),
+        ("backup-to", BackupUrl(config.backup.url).is_object_store, "obstore"),
         ("backup-key-file", config.backup.key_file is not None, "pyrage"),
     ):
         if is_needed and find_spec(library) is None:

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from kvshim.config.backup_url import OBJECT_STORES
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.environment import UNENCRYPTED_VARIABLE
 from kvshim.config.flag_tables import BY_NAME
 from kvshim.config.model import Config
@@ -61,7 +61,7 @@ def dropped_protections(
 
 def has_unencrypted_bucket(config: Config) -> bool:
     backup = config.backup
-    return backup is not None and backup.url.startswith(OBJECT_STORES) and backup.key_file is None
+    return backup is not None and BackupUrl(backup.url).is_object_store and backup.key_file is None
 
 
 def _plain_ports(config: Config) -> Iterator[str]:

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.config_file import load_config_file
 from kvshim.config.environment import CONFIG_FILE_VARIABLE
 from kvshim.config.errors import ConfigError
@@ -40,7 +41,7 @@ _BARE_ESCAPE: Final = re.compile(r"\\\n|\\(.)|[ \t]+\Z")
 
 def is_service_backup_dir(url: str) -> bool:
     """Does a backup destination name `SERVICE_BACKUP_DIR`?"""
-    return Path(url.removeprefix("file://")) == SERVICE_BACKUP_DIR
+    return BackupUrl(url).written_path == SERVICE_BACKUP_DIR
 
 
 def service_variables() -> dict[str, str]:

@@ -7,11 +7,11 @@ place until the switch, and an API server starts only once all members run, with
 import socket
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
 from kvshim.base.progress import Progress
 from kvshim.base.text import shell
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.own_host import is_own_host
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR, SERVICE_DATA_DIR
 from kvshim.migration.distribution import (
@@ -107,7 +107,7 @@ def _steps(
 
 
 def _refuse_unfit_folder(backup_to: str) -> None:
-    folder = Path(backup_to.removeprefix("file://"))
+    folder = BackupUrl(backup_to).written_path
     if backup_to == LOCAL_BACKUPS:  # a share may refuse root, and still admit the service
         require_writable(folder)
     if backup_to == LOCAL_BACKUPS or not folder.is_absolute():

@@ -5,11 +5,10 @@ from importlib import import_module
 from pathlib import Path
 
 from kvshim.backup.ballots.folder_box import FolderBallotBox
-from kvshim.backup.destination.destinations import path_of
 from kvshim.backup.destination.opening import needing_library
 from kvshim.backup.layout.names import ballot_box_folder
 from kvshim.cluster.tie_breaker.ballots import BallotBox
-from kvshim.config.backup_url import OBJECT_STORES
+from kvshim.config.backup_url import BackupUrl
 
 
 async def open_ballot_box(url: str, data_dir: Path, cluster_id: int, founding_id: int) -> BallotBox:
@@ -18,8 +17,8 @@ async def open_ballot_box(url: str, data_dir: Path, cluster_id: int, founding_id
     Makes no request to the destination. Raises `DestinationError`.
     """
     folder = ballot_box_folder(cluster_id, founding_id)
-    if not url.startswith(OBJECT_STORES):
-        return FolderBallotBox(path_of(url), folder, data_dir)
+    if not BackupUrl(url).is_object_store:
+        return FolderBallotBox(BackupUrl(url).path, folder, data_dir)
     with needing_library(url):
         await asyncio.to_thread(import_module, "kvshim.backup.ballots.object_box")
     from kvshim.backup.ballots.object_box import TIMES, ObjectBallotBox

@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.backup.destination.access import naming_cure
-from kvshim.backup.destination.destinations import DestinationError, path_of
+from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.destination.folder import ID_NAME, unmounted
 from kvshim.base.blocking_calls import stop_if_abandoned
 from kvshim.base.files import write_text_durably
-from kvshim.config.backup_url import OBJECT_STORES
+from kvshim.config.backup_url import BackupUrl
 from kvshim.store.backend.disk_reserve import disk_usage
 from raft.paths import exists, is_dir
 
@@ -38,10 +38,10 @@ class DataDisk:
 
     def check_mounted(self) -> None:
         """Raise `DestinationError` if a previously used folder has lost its marker file."""
-        if self._url.startswith(OBJECT_STORES):
+        if BackupUrl(self._url).is_object_store:
             return
         if self._was_used() or self._is_damaged():
-            path = path_of(self._url)
+            path = BackupUrl(self._url).path
             with naming_cure(path, self._directory):
                 if is_dir(path) and not exists(path / ID_NAME):
                     raise unmounted(path)
@@ -51,9 +51,9 @@ class DataDisk:
 
         Raises `DestinationError` for a folder in the data directory, and `StorageError`.
         """
-        if self._url.startswith(OBJECT_STORES):
+        if BackupUrl(self._url).is_object_store:
             return
-        path, directory = path_of(self._url).resolve(), self._directory.resolve()
+        path, directory = BackupUrl(self._url).path.resolve(), self._directory.resolve()
         if path.is_relative_to(directory):
             raise DestinationError(
                 f"{path} is inside the data directory: choose a different backup destination"
@@ -67,7 +67,7 @@ class DataDisk:
 
     @property
     def _record(self) -> str:
-        return json.dumps({"folder": str(path_of(self._url))}) + "\n"
+        return json.dumps({"folder": str(BackupUrl(self._url).path)}) + "\n"
 
     def _was_used(self) -> bool:
         with suppress(OSError, ValueError):
@@ -102,7 +102,7 @@ class DataDisk:
             )
 
     def _check_eviction(self, store_bytes: int) -> None:
-        path = path_of(self._url)
+        path = BackupUrl(self._url).path
         usage = disk_usage(path)
         copies = 3 if self.shared else 1  # two scratch copies are in the data directory
         percent = self.eviction_percent + EVICTION_MARGIN_PERCENT

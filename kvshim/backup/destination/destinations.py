@@ -8,8 +8,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 from kvshim.base.errors import KvshimError
-from kvshim.config.backup_url import OBJECT_STORES, SECRETS
-from kvshim.config.normalize import expand_path
+from kvshim.config.backup_url import SECRETS, BackupUrl
 
 type ProgressCallback = Callable[[int, int], None]
 """Called with the number of bytes transferred, and the total."""
@@ -105,14 +104,9 @@ class Destination(Protocol):
         ...
 
 
-def path_of(url: str) -> Path:
-    """The folder that a URL or a path names."""
-    return expand_path(url.removeprefix("file://"))
-
-
 def local_paths(url: str) -> list[Path]:
     """The folder, or nothing for an object store."""
-    return [] if url.startswith(OBJECT_STORES) else [path_of(url)]
+    return [] if BackupUrl(url).is_object_store else [BackupUrl(url).path]
 
 
 def redacted_url(url: str) -> str:

@@ -9,11 +9,10 @@ from pathlib import Path
 from kvshim.backup.destination.destinations import (
     Destination,
     DestinationError,
-    path_of,
     redacted_url,
 )
 from kvshim.base.lazy import install_advice
-from kvshim.config.backup_url import OBJECT_STORES, check_backup_url
+from kvshim.config.backup_url import BackupUrl, check_backup_url
 
 
 async def open_destination(
@@ -24,14 +23,14 @@ async def open_destination(
     With `known_id`, also raises if the destination has changed, as after a disk was unmounted.
     A node passes its `data_dir`, for advice about the folder's owner.
     """
-    if url.startswith(OBJECT_STORES):
+    if BackupUrl(url).is_object_store:
         with needing_library(url):
             await asyncio.to_thread(import_module, "kvshim.backup.destination.object_store")
             from kvshim.backup.destination.object_store import ObjectStore
         return await ObjectStore.open(url)
     from kvshim.backup.destination.folder import Folder
 
-    return await Folder.open(path_of(url), known_id, data_dir)
+    return await Folder.open(BackupUrl(url).path, known_id, data_dir)
 
 
 @contextmanager
@@ -48,7 +47,7 @@ def needing_library(url: str) -> Iterator[None]:
 async def open_to_read(url: str) -> Destination:
     """Like `open_destination`, but never marks a folder as one for backups: it may be the empty
     mount point of a missing disk."""
-    if "://" in url and not url.startswith("file://"):
+    if BackupUrl(url).folder is None:
         try:
             check_backup_url(url)
         except ValueError as reason:
@@ -56,4 +55,4 @@ async def open_to_read(url: str) -> Destination:
         return await open_destination(url)
     from kvshim.backup.destination.folder import Folder
 
-    return Folder(path_of(url))
+    return Folder(BackupUrl(url).path)

@@ -24,7 +24,7 @@ from kvshim.cli.cluster.replaced_clusters import replacing_options
 from kvshim.cli.distributions import added_node_lines, microk8s_join
 from kvshim.cli.output import say
 from kvshim.cluster.membership.joined import JOINED_NAME
-from kvshim.config.backup_url import CLOUD_FILES
+from kvshim.config.backup_url import CLOUD_FILES, BackupUrl
 from kvshim.config.managed_files import MANAGED_FILES, credentials_for
 from kvshim.config.service_variables import (
     SERVICE_BACKUP_DIR,
@@ -126,10 +126,10 @@ def _needed_first(command: str, *, by_setup: bool) -> Iterator[str]:
     flags = dict(word.partition("=")[::2] for word in shlex.split(command) if word.startswith("--"))
     fetched = [str(path) for path in MANAGED_FILES.values()] if by_setup else []
     files = [path for flag, path in flags.items() if flag.endswith("-file") and path not in fetched]
-    backup_to = flags.get("--backup-to", "").removeprefix("file://")
-    if backup_to.startswith("/") and Path(backup_to) != SERVICE_BACKUP_DIR:
-        yield f"the share with {backup_to}, mounted" if by_setup else f"the folder {backup_to}"
-    elif "://" in backup_to:
+    backup_to = flags.get("--backup-to", "")
+    if (folder := BackupUrl(backup_to).written_path).is_absolute() and folder != SERVICE_BACKUP_DIR:
+        yield f"the share with {folder}, mounted" if by_setup else f"the folder {folder}"
+    elif BackupUrl(backup_to).is_object_store:
         credentials = credentials_for(backup_to, service_variables())
         files += [
             credentials[name] for name in ("AWS_CA_BUNDLE", *CLOUD_FILES) if name in credentials

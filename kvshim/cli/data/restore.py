@@ -18,7 +18,6 @@ from kvshim.advice.detection import pod_data_dir
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError, DataDirPath, click_command
 from kvshim.cli.backup_source import (
-    folder_of,
     holds_backups,
     refuse_backup_file,
     service_key_files,
@@ -62,6 +61,7 @@ from kvshim.cli.output import outliving_reader, say
 from kvshim.cli.service import is_hidden
 from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.membership.own_address import peer_url
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.environment import given_variables
 from kvshim.config.service_variables import (
     SERVICE_BACKUP_DIR,
@@ -287,7 +287,7 @@ def _sudo_hint() -> str:
 def _check_folders(source: str, data_dir: Path | None, member: str, *, replaces: bool) -> bool:
     """Return whether the source is etcd's data in `data_dir` itself. Raises `KvshimError`."""
     require_response(source)
-    folder = folder_of(source)
+    folder = BackupUrl(source).folder
     in_place = folder is not None and data_dir is not None and is_in_place(folder, data_dir)
     if not in_place:
         import_data.refuse_member_option(member)
@@ -373,7 +373,7 @@ def _restore_backup(request: _Request, data_dir: Path, node: NodeFlags) -> NodeF
         say(*lines)
         return node
     node = with_old_flags(node, made.old, new.address, starts=starts)
-    folder = folder_of(source)
+    folder = BackupUrl(source).folder
     if node.by_setup and not given.config.backup and folder and is_hidden(folder.absolute()):
         node = node.changed({"backup-to": str(SERVICE_BACKUP_DIR)})  # the service cannot use it
     say(*by_hand_lines(node, made, starts=starts, is_newest=choice.is_newest))
@@ -411,7 +411,7 @@ def _names_store(source: str | None) -> bool:
 
 def _store_file(source: str) -> Path | None:
     """The file or directory of a store that `source` names; None for a backup destination."""
-    path = folder_of(source)
+    path = BackupUrl(source).folder
     if path is None or holds_backups(path):
         return None
     refuse_backup_file(path)

@@ -15,10 +15,10 @@ from typing import Final, Self
 
 from kvshim.base.errors import KvshimError
 from kvshim.cli.admin_options import CommandUsageError
-from kvshim.cli.backup_source import folder_of
 from kvshim.cli.output import say
 from kvshim.config import ClusterState, Config, LoadedConfig, SetupFor, load
 from kvshim.config.arguments import parse_arguments
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.environment import as_flags
 from kvshim.config.flag import Passing
 from kvshim.config.flag_tables import names_with
@@ -136,7 +136,7 @@ def as_sole_member(flags: NodeFlags) -> NodeFlags:
 
 def with_backups(flags: NodeFlags, url: str, key_file: Path | None) -> NodeFlags:
     """Add a destination, in which the new cluster gets a folder of its own, and a key."""
-    texts = {"backup-to": str(folder.absolute()) if (folder := folder_of(url)) else url}
+    texts = {"backup-to": str(folder.absolute()) if (folder := BackupUrl(url).folder) else url}
     return flags.completed(texts | ({"backup-key-file": str(key_file)} if key_file else {}))
 
 

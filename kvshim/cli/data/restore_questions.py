@@ -13,7 +13,6 @@ from kvshim.backup.restore.restore_plan import RestorePlan
 from kvshim.backup.restore.restore_selection import BackupNotFound
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_text_durably
-from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.cluster.setup import service_user
 from kvshim.cli.cluster.setup.choices import holds_backups, prepare_folder, require_share
@@ -28,6 +27,7 @@ from kvshim.cli.destination_questions import (
 )
 from kvshim.cli.output import say
 from kvshim.cli.slow_destination import require_response
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.managed_files import credentials_for
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.host import service_settings
@@ -64,7 +64,7 @@ def ask_for_plan(
 
 def ask_for_new_destination(source: str) -> str:
     """Ask until one works. A folder may be a copy, as on a USB disk, so it is not the default."""
-    folder = folder_of(source)
+    folder = BackupUrl(source).folder
     if folder not in (None, SERVICE_BACKUP_DIR):
         say(f"Unless {source} is only a copy, give that folder again.")
     url = ask_for_destination(str(SERVICE_BACKUP_DIR) if folder else source)
@@ -82,7 +82,7 @@ def ask_for_new_destination(source: str) -> str:
 
 def check_new_destination(url: str) -> None:
     """Raise the `DestinationError` that `setup` would raise after the restore."""
-    folder = folder_of(url)
+    folder = BackupUrl(url).folder
     uid = service_user.planned_uid(folder, service_settings.saved_settings())
     if folder is None:
         require_readable_files(credentials_for(url, os.environ), uid)

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 
 from kvshim.backup.layout.times import format_start
 from kvshim.base.advice import labelled
-from kvshim.cli.backup_source import folder_of
 from kvshim.cli.inspecting.source_options import Where
 from kvshim.cli.output import say
+from kvshim.config.backup_url import BackupUrl
 from kvshim.inspection.inspector import Inspector
 from kvshim.inspection.opening import describe_backups
 from kvshim.inspection.periods import Window
@@ -28,7 +28,7 @@ def say_reach(
     """
     lines = [f"{subject}, from {reach.origin}. History goes back to {reach.oldest}."]
     if inspector.may_see_further and reach.oldest.revision > 1:
-        data_dir = where.data_dir or folder_of(where.source or "")
+        data_dir = where.data_dir or BackupUrl(where.source or "").folder
         assert data_dir is not None  # only a node has a second source
         lines.append(describe_backups(data_dir, where.backups))
     other_gaps = [gap for gap in reach.gaps if window is None or gap not in window.gaps]

@@ -24,7 +24,6 @@ from kvshim.cli.admin_options import (
 )
 from kvshim.cli.backup_source import (
     cluster_option,
-    folder_of,
     holds_backups,
     key_file_option,
     refuse_backup_file,
@@ -34,6 +33,7 @@ from kvshim.cli.backup_source import (
 from kvshim.cli.output import say
 from kvshim.cli.slow_destination import require_response
 from kvshim.cli.time_option import parse_time
+from kvshim.config.backup_url import BackupUrl
 from kvshim.inspection.inspector import Decoding, Inspector, Target
 from kvshim.inspection.kubernetes.encryption import BadEncryptionConfig, EncryptionConfig
 from kvshim.inspection.kubernetes.values import Secrets
@@ -65,11 +65,11 @@ class Where:
 
     def arguments(self) -> list[str]:
         """The options that make another command read the same, from any directory."""
-        folder = self.source and folder_of(self.source)
+        folder = self.source and BackupUrl(self.source).folder
         options = [
             ("--data-dir", self.data_dir),
             ("--from", folder or self.source),
-            ("--backups", self.backups and (folder_of(self.backups) or self.backups)),
+            ("--backups", self.backups and (BackupUrl(self.backups).folder or self.backups)),
             *(("--key-file", each) for each in self.key_files),
             ("--cluster", self.cluster),
             ("--encryption-config", self.encryption_config),
@@ -341,7 +341,7 @@ def _encryption(path: Path | None) -> EncryptionConfig | None:
 def _stored_at(source: str) -> Path | None:
     """The file or directory of a store that --from names; None for a backup destination."""
     require_response(source)
-    path = folder_of(source)
+    path = BackupUrl(source).folder
     if path is None or holds_backups(path):
         return None
     if not exists(path):

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.backup.destination.destinations import DestinationError, path_of, redacted_url
+from kvshim.backup.destination.destinations import DestinationError, redacted_url
 from kvshim.backup.destination.opening import open_destination
-from kvshim.config.backup_url import check_backup_url
+from kvshim.config.backup_url import BackupUrl, check_backup_url
 from tests.support.messages import pattern, wording
 
 
@@ -45,8 +45,8 @@ def test_redacted_url_holds_no_secret():
 
 
 def test_backup_folder_may_be_a_file_url():
-    assert path_of("file:///mnt/my disk") == Path("/mnt/my disk")
-    assert path_of("~/backups") == Path.home() / "backups"
+    assert BackupUrl("file:///mnt/my disk").path == Path("/mnt/my disk")
+    assert BackupUrl("~/backups").path == Path.home() / "backups"
 
 
 async def test_object_store_without_its_library_names_the_package(monkeypatch: pytest.MonkeyPatch):

@@ -20,7 +20,7 @@ from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.text import duration_flag
 from kvshim.cli import service
 from kvshim.cli.admin_options import CommandUsageError, node_at
-from kvshim.cli.backup_source import folder_of, read_keys
+from kvshim.cli.backup_source import read_keys
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.cluster.setup import service_user
 from kvshim.cli.cluster.setup.credentials import BucketCredentials
@@ -31,6 +31,7 @@ from kvshim.cli.service_protections import refuse_new_drops
 from kvshim.cli.service_urls import unusable_url_files
 from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.operator.admin_socket import AdminError
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.flag_tables import BY_NAME
 from kvshim.config.managed_files import KEY_FLAG, MANAGED_FILES, RETENTION_FLAGS
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
@@ -86,7 +87,7 @@ class Choices:
                 settings["backup-to"] = ask_for_destination(url)
         if not url:
             return
-        if is_new_cluster and folder_of(url) == SERVICE_BACKUP_DIR:
+        if is_new_cluster and BackupUrl(url).folder == SERVICE_BACKUP_DIR:
             settings |= {n: text for n, text in LOCAL_RETENTION.items() if n not in settings}
         elif self._is_new_destination and plan.saved.get("backup-to"):
             self._set_usual_retention()
@@ -97,7 +98,7 @@ class Choices:
         """Try the destination, so that a wrong one never reaches the service."""
         plan = self.plan
         plan.credentials, plan.new_folder = {}, None
-        if (folder := folder_of(url)) is None:
+        if (folder := BackupUrl(url).folder) is None:
             credentials.choose(plan, url)
             if self._is_new_destination or plan.credentials:
                 holds_backups(url)
@@ -142,7 +143,7 @@ class Choices:
             or self.no_encryption
             or not url
             or not self._is_new_destination
-            or folder_of(url) == SERVICE_BACKUP_DIR
+            or BackupUrl(url).folder == SERVICE_BACKUP_DIR
         ):
             return
         if not sys.stdin.isatty():
@@ -266,7 +267,7 @@ def clusters_with_backups(url: str) -> set[int]:
     async def in_bucket() -> set[int]:
         return set(await clusters(await open_to_read(url)))
 
-    if (folder := folder_of(url)) is None:
+    if (folder := BackupUrl(url).folder) is None:
         return run_cancellable(in_bucket())
     with os_errors_as(DestinationError, f"cannot read {folder}"), as_owner(folder):
         names = os.listdir(folder) if is_dir(folder) else []

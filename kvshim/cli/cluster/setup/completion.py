@@ -11,7 +11,6 @@ from kvshim.base.advice import printed
 from kvshim.base.text import duration_flag
 from kvshim.cli import after_stop, node_units
 from kvshim.cli.admin_options import node_at
-from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cluster.replaced_clusters import awaited_clusters
 from kvshim.cli.cluster.setup import certificate, checks, refusals
 from kvshim.cli.cluster.setup.moving import SetupMove
@@ -23,6 +22,7 @@ from kvshim.cluster.membership.own_address import PEER_PORT
 from kvshim.cluster.membership.role_steps import MemberRole
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config import Config, SetupFor
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES, RETENTION_FLAGS
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.config.url import parse_url
@@ -203,12 +203,12 @@ def _keep_lines(plan: SetupPlan, target: SetupTarget, *, is_move: bool) -> Itera
     if backup is None or (target.has_run and not is_news):
         return
     yield "To restore on new machines, keep these somewhere else:"
-    if folder_of(backup.url) == SERVICE_BACKUP_DIR:
+    if BackupUrl(backup.url).folder == SERVICE_BACKUP_DIR:
         keep = plan.settings.get("backup-keep")
         points = f"has restore points for {keep}, and " if keep else ""
         yield f"  - a copy of {backup.url}, which {points}is lost with this machine"
     else:
-        credentials = "" if folder_of(backup.url) else ", with its endpoint and credentials"
+        credentials = "" if BackupUrl(backup.url).folder else ", with its endpoint and credentials"
         yield f"  - the address {backup.url}{credentials}"
     if backup.key_file is not None:
         yield f"  - the backup keys in {backup.key_file}"

@@ -5,7 +5,6 @@ from collections.abc import Sequence
 
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.base.advice import Step
-from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.cluster.setup import ordering, refusals, service_user
 from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
@@ -18,6 +17,7 @@ from kvshim.cluster.joining.joiner import is_first_node, is_running_at, url_of
 from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.setup_messages import SetupRequest
 from kvshim.config import Config
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.managed_files import RETENTION_FLAGS
 from kvshim.config.own_host import is_own_host
 from kvshim.config.url import parse_url
@@ -38,7 +38,7 @@ def check_before_joining(config: Config, token: JoinToken, address: str, *, repl
         raise refusals.other_store(host)
     if action is SetupAction.REFUSE_BYPASSED and not host.awaits_microk8s_join:
         raise refusals.bypassed(host)
-    if config.backup is None or (folder := folder_of(config.backup.url)) is None:
+    if config.backup is None or (folder := BackupUrl(config.backup.url).folder) is None:
         return
     try:
         require_share(folder)

@@ -9,12 +9,12 @@ from kvshim.backup.destination.destinations import DestinationError
 from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
-from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cluster.setup.choices import require_share
 from kvshim.cli.cluster.setup.fetching import adopt, fetch, fetch_from_all, peer_addresses
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.cluster.setup.service_user import is_unused
 from kvshim.cluster.membership.setup_messages import SetupReply, SetupRequest
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES
 from kvshim.config.settings_version import VERSION_FILE, SettingsOrder, SettingsVersion
 
@@ -121,7 +121,7 @@ def _taking(saved: Mapping[str, str], reply: SetupReply) -> SetupPlan:
 
 
 def _require_new_share(plan: SetupPlan, address: str) -> None:
-    if not (url := plan.changed.get("backup-to")) or not (folder := folder_of(url)):
+    if not (url := plan.changed.get("backup-to")) or not (folder := BackupUrl(url).folder):
         return
     try:
         require_share(folder)

@@ -11,10 +11,10 @@ from kvshim.base.advice import Step, printed
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.text import shell
 from kvshim.cli import service, systemd
-from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cluster.setup import service_user
 from kvshim.cli.output import say
 from kvshim.config import Config
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES, credentials_for
 from kvshim.config.service_variables import (
@@ -180,7 +180,7 @@ class SetupPlan:
     def uid(self) -> int:
         """The uid that the service's user will have."""
         url = self.settings.get("backup-to")
-        return service_user.planned_uid(folder_of(url) if url else None, self.saved)
+        return service_user.planned_uid(BackupUrl(url).folder if url else None, self.saved)
 
     @property
     def _needs_start(self) -> bool:

@@ -12,9 +12,9 @@ from kvshim.base.advice import Step, under
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import CommandUsageError
-from kvshim.cli.backup_source import folder_of
 from kvshim.cli.cluster.setup.fetching import peer_addresses
 from kvshim.config import SetupFor
+from kvshim.config.backup_url import BackupUrl
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR, SERVICE_DATA_DIR, VARIABLES
 from kvshim.config.settings_version import VERSION_FILE
 from kvshim.host.distribution import UsedStore
@@ -117,7 +117,7 @@ def used_destination(url: str) -> KvshimError:
         Step("repeat this command with --backup-to and another folder or path"),
         Step("see docs/restoring.md", condition="if you want that cluster back instead"),
     ]
-    if (folder := folder_of(url)) == SERVICE_BACKUP_DIR:
+    if (folder := BackupUrl(url).folder) == SERVICE_BACKUP_DIR:
         aside = [Step("move them aside", _move_aside(folder)), _REPEAT]
         steps += under("if you no longer need them here", aside)
     return KvshimError(f"{url} holds backups of another cluster").with_advice(steps)
