@@ -105,7 +105,7 @@ PART ?= $(PARTS)
 RUN_PARTS = $(PYTHON) scripts/parts.py --make '$(MAKE)' --seed '$(SEED)' $(GIVEN_SEED) --all '$(PARTS)' --gate '$(GATE)'
 
 .DEFAULT_GOAL := help
-.PHONY: demo-undo kubernetes-types surface released-stores other-python
+.PHONY: demo-undo kubernetes-types released-stores other-python
 .PHONY: docs help-all pair-faults bench-pair bench-cold bench-instructions
 .PHONY: help setup run run-cluster fmt lint type proto compatibility lock demo-ha demo-backup demo-install
 .PHONY: clean test test-long conformance test-all test-parts coverage suites users differential
@@ -181,9 +181,6 @@ kubernetes-types: $(SETUP) ## generate the table of Kubernetes' types from its G
 
 compatibility: $(SETUP) ## regenerate docs/dev/COMPATIBILITY.md
 	$(BIN)/python -m scripts.compatibility
-
-surface: $(SETUP) ## record additions to the public surface; for a new release, pass RELEASE=0.9.0
-	$(BIN)/python -m tests.system.released.surface $(RELEASE)
 
 released-stores: $(SETUP) ## add the stores that a commit writes to the upgrade tests (needs PostgreSQL): COMMIT=HEAD
 	$(BIN)/python -m tests.system.released.make_stores $(COMMIT)

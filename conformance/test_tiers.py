@@ -25,7 +25,7 @@ REQUIRED_IN_CI = {
     "Kubernetes' storage tests": "conformance/storage/",
     "an API server": "conformance/kubernetes/test_story_1",
     "the released stores": "tests/system/released/test_stores.py::test_released_store_is_served",
-    "the released surface": "tests/system/released/test_surface.py",
+    "the previous docs": "tests/system/released/test_documented.py",
     "failover": "tests/system/cluster/test_kills.py::test_frozen_leader_is_replaced",
     "a power cut": "tests/system/real_cuts/test_real_cuts.py::test_members_start_after_power_cuts",
     "a restore": "tests/backup/restore/test_restored_cluster.py",

@@ -65,9 +65,9 @@ def previous_version(directory: Path, commit: str = LAST_COMMIT) -> Previous:
     Raises `NoHistory` only if the checkout lacks the commit. Every other failure is an error, so
     that no test is skipped by mistake.
     """
-    commit = _find_commit(os.environ.get("KVSHIM_PREVIOUS", commit))
+    commit = find_commit(os.environ.get("KVSHIM_PREVIOUS", commit))
     # 0.1.0 has no pglog. A commit that has it must not run with the present one.
-    packages = sorted({"kvshim", *_git("ls-tree", "--name-only", commit, *PACKAGES).split()})
+    packages = sorted({"kvshim", *git("ls-tree", "--name-only", commit, *PACKAGES).split()})
     # All tests share one copy of a release, so that Python compiles its modules only once.
     sources = (BUILD_DIR / "releases" if commit in RELEASES.values() else directory) / commit
     if not sources.exists():
@@ -90,7 +90,7 @@ def previous_version(directory: Path, commit: str = LAST_COMMIT) -> Previous:
 
 def lines_of(commit: str, containing: str, *paths: str) -> str:
     """The lines of an earlier commit's files that contain a text. Raises `NoHistory`."""
-    return _git("grep", "-hIF", "-e", containing, _find_commit(commit), "--", *paths)
+    return git("grep", "-hIF", "-e", containing, find_commit(commit), "--", *paths)
 
 
 def made_up_program(version: int, **least: int) -> tuple[str, ...]:
@@ -106,7 +106,7 @@ def _unpack(commit: str, packages: list[str], sources: Path) -> None:
     sources.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=sources.parent) as staging:
         archive, unpacked = Path(staging, "archive.tar"), Path(staging, "unpacked")
-        _git("archive", f"--output={archive}", commit, *packages)
+        git("archive", f"--output={archive}", commit, *packages)
         shutil.unpack_archive(archive, unpacked)
         try:
             unpacked.rename(sources)
@@ -115,15 +115,15 @@ def _unpack(commit: str, packages: list[str], sources: Path) -> None:
                 raise
 
 
-def _find_commit(name: str) -> str:
+def find_commit(name: str) -> str:
     try:
-        return _git("rev-parse", "--verify", f"{name}^{{commit}}").strip()
+        return git("rev-parse", "--verify", f"{name}^{{commit}}").strip()
     except (OSError, subprocess.CalledProcessError) as error:
         reason = getattr(error, "stderr", None) or error
         raise NoHistory(f"needs the commit {name} ({str(reason).strip()})") from None
 
 
-def _git(*arguments: str) -> str:
+def git(*arguments: str) -> str:
     return subprocess.run(
         ["git", "-C", str(REPOSITORY), *arguments],
         check=True,

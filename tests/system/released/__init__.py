@@ -1,4 +1,4 @@
-"""The upgrade promise: the data and the public surface of released versions keep working."""
+"""The upgrade promise: the data of releases opens, and what the previous docs show still works."""
 
 import pytest
 

@@ -4,7 +4,6 @@ import json
 import os
 import socket
 import subprocess
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
@@ -56,10 +55,6 @@ class Version:
     def output(self, *arguments: str) -> str:
         """The output of a command that must succeed."""
         return _stdout(self.run(*arguments))
-
-    def python(self, script: Path) -> str:
-        """The output of a script that imports this version's sources."""
-        return _stdout(self._run(sys.executable, "-P", str(script)))
 
     def start(self, name: str, *arguments: str) -> Node:
         """Start a node on the data directory `name`, with new ports for clients and metrics."""
