@@ -93,7 +93,10 @@ class Site:
 
 @pytest.fixture
 def site():
-    needed = (REPOSITORY, KVSHIM.resolve(), Path(sys.executable).resolve())
+    links = [Path(sys.executable)]
+    while links[-1].is_symlink():
+        links.append(links[-1].parent / links[-1].readlink())
+    needed = (REPOSITORY, KVSHIM.resolve(), *links, links[-1].resolve())
     closed = {up for path in needed for up in path.parents if not up.stat().st_mode & 0o001}
     with tempfile.TemporaryDirectory() as name:  # only root can enter `tmp_path`
         directory = Path(name)
