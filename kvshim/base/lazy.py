@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final, Literal
 
 from kvshim.base.text import shell
+from raft.paths import is_dir
 
 EXTRAS: Final = {
     "backup": ("obstore>=0.12,<0.13", "pyrage>=1.4,<2"),
@@ -63,7 +64,7 @@ def install_advice(extra: Literal["backup", "dqlite", "notify", "postgres"]) -> 
     The command names the libraries and not `kvshim[extra]`: that name is not ours on PyPI.
     """
     home = Path(__file__).parents[2]
-    if Path(sys.prefix, "share/licenses/kvshim").is_dir():  # only our packages have that folder
+    if is_dir(Path(sys.prefix, "share/licenses/kvshim")):  # only our packages have that folder
         return "reinstall kvshim's package or image, which includes it"
     pip: tuple[str, ...] = (sys.executable, "-m", "pip", "install")
     if any(file.read_text().strip() == "uv" for file in home.glob("kvshim-*.dist-info/INSTALLER")):
