@@ -3,6 +3,7 @@
 The commands are those of docs/upgrading.md. The story writes what it ran to a transcript.
 """
 
+import re
 from functools import partial
 from pathlib import Path
 
@@ -141,10 +142,11 @@ def refuse_to_skip_a_release(lab):
     node.run(f"{AS_OLDER} apt install -y ./older.deb; kvshim install-service; {ETCDCTL} put a b")
     pid = partial(node.run, "systemctl show --value -p MainPID kvshim")
     before = pid()
-    with pytest.raises(CommandFailed, match="systemctl stop kvshim"):
+    with pytest.raises(CommandFailed) as refused:
         node.follow("package-upgrade")
     assert pid() == before
-    node.run("kvshim status --check || [ $? = 1 ]; systemctl stop kvshim")
+    node.run(f"{ETCDCTL} put c d")
+    node.run(re.search(r"run '(.+?)' on all members", refused.value.output)[1])
     node.follow("package-upgrade")
     node.run("systemctl start kvshim")
     assert node.run(f"{ETCDCTL} get a").split() == ["a", "b"]

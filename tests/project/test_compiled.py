@@ -105,7 +105,7 @@ def test_the_log_and_its_storage_are_compiled():
     interpreted = (
         *("aio/connecting", "aio/coroutine_future", "aio/loop", "aio/python_version", "snapshots"),
         *("former_names", "database", "log_reader", "node", "summary"),
-        *("hung_work", "mounts", "paths", "reread", "text_files"),
+        *("hung_work", "mounts", "paths", "reread", "system_cas", "text_files"),
     )
     assert modules - set(compiled_modules(ROOT)) == {
         ROOT / f"raft/{name}.py" for name in interpreted
