@@ -34,19 +34,27 @@ def unchanged(_: ast.Module) -> None:
 
 
 def lean(module: ast.Module) -> None:
-    """Drop the annotations and docstrings of functions, which no code of ours reads.
+    """Drop annotations outside classes, and functions' docstrings: no code of ours reads them.
 
     Python keeps a function's annotations as a second function, so they take 3 MiB of a node.
     A decorated function keeps its docstring, since click shows it as help.
     """
     for node in ast.walk(module):
         match node:
+            case ast.Module():
+                node.body = list(map(_without_annotation, node.body))
             case ast.arg():
                 node.annotation = None
             case ast.FunctionDef() | ast.AsyncFunctionDef():
                 node.returns, node.type_params = None, _used_in_body(node)
                 if ast.get_docstring(node) is not None and not node.decorator_list:
                     node.body[0] = ast.copy_location(ast.Pass(), node.body[0])
+
+
+def _without_annotation(statement: ast.stmt) -> ast.stmt:
+    if isinstance(statement, ast.AnnAssign) and statement.value:
+        return ast.copy_location(ast.Assign([statement.target], statement.value), statement)
+    return statement
 
 
 def _used_in_body(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[ast.type_param]:

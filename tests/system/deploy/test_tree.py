@@ -194,6 +194,7 @@ def test_install_refuses_a_folder_from_which_no_program_starts(tmp_path, small_t
 def test_lean_bytecode_keeps_what_runs():
     module = ast.parse(
         "import dataclasses, functools, typing\n"
+        "ONE: int = 1\n"
         "@dataclasses.dataclass\n"
         "class Pair:\n"
         "    left: int\n"
@@ -207,7 +208,8 @@ def test_lean_bytecode_keeps_what_runs():
     exec(compile(module, "lean", "exec"), names := {"__name__": __name__})
     first = names["first"]
     assert (first([names["Pair"](1)]).left, first.__annotate__, first.__doc__) == (1, None, None)
-    assert names["command"].__doc__ == "Kept."
+    assert (names["ONE"], names["command"].__doc__) == (1, "Kept.")
+    assert "__annotate__" not in names
 
 
 def test_each_architecture_locks_the_python_of_the_project():
