@@ -167,7 +167,3 @@ class SeenTimelines:
     def _notify(self, timeline: WalTimeline) -> None:
         for listener in self._listeners:
             listener(timeline)
-
-
-Server, Timeline = ServerRun, WalTimeline
-"""The names in 0.3.0."""

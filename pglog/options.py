@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import Protocol
 
 from pglog.identity import WalTimeline
-from raft.former_names import former_fields
 from raft.interface import MemberId
 
 
@@ -65,7 +64,6 @@ def _ignore(*_: object) -> None:
     """The default of a hook."""
 
 
-@former_fields(on_no_room="on_no_space")
 @dataclass(frozen=True, slots=True)
 class PostgresHooks:
     """Callbacks on the event loop, except where another thread is named. They must not raise."""

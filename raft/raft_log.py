@@ -9,9 +9,8 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, cast
+from typing import Final
 
-from raft.aio.coroutine_future import CoroutineFuture
 from raft.aio.futures import shielded
 from raft.core import CoreOptions, CoreStatus, ReadState, TooManyReads
 from raft.core.links import LinkView
@@ -27,7 +26,6 @@ from raft.core.messages import (
 )
 from raft.core.ready import Ready, SnapshotOrder
 from raft.engine import Adoption, RaftEngine
-from raft.former_names import either_name
 from raft.interface import (
     ConfChange,
     ConfChangeRefused,
@@ -297,13 +295,9 @@ class RaftLog:
         self._engine.mailbox.put(lambda: self._engine.member.core.concede(to, reason))
 
     def read_index(self) -> asyncio.Future[Index]:
-        """See `ReplicatedLog.read_index`. The future raises `NoLeader`, and is a coroutine too."""
-        try:
-            loop = asyncio.get_running_loop()
-        except RuntimeError:  # the argument of `run_coroutine_threadsafe` or `run_until_complete`
-            return cast("asyncio.Future[Index]", self._read_index_on_loop())
+        """See `ReplicatedLog.read_index`. The future raises `NoLeader`."""
         engine = self._engine_or_none
-        future: asyncio.Future[Index] = CoroutineFuture(loop=loop)
+        future: asyncio.Future[Index] = asyncio.get_running_loop().create_future()
         if engine is None or not engine.running:
             future.set_exception(NoLeader("the log is not running"))
         elif (index := self.read_index_now()) is not None:
@@ -312,23 +306,17 @@ class RaftLog:
             engine.run_now_or_queue(partial(self._read, engine.reads.add(future)))
         return future
 
-    async def _read_index_on_loop(self) -> Index:
-        return await self.read_index()
-
     def read_index_now(self) -> Index | None:
         """See `ReplicatedLog.read_index_now`."""
         # No other member can lead without the sole voter's vote, and that vote leaves only after
         # `_alone` and the leader in `_status` have changed.
         return self._status.commit_index if self._alone else None
 
-    def offer_store(
-        self, to: MemberId, index_min: Index | None = None, *, least: Index | None = None
-    ) -> None:
+    def offer_store(self, to: MemberId, index_min: Index) -> None:
         """As leader, send a member a snapshot of `index_min` or later, even if its log is complete.
 
         Does nothing while one is on its way to that member. Raises `NotLeader`.
         """
-        index_min = either_name("index_min", index_min, least)  # its name in 0.1.0
         if not self._status.leads or self._snapshots is None:
             raise NotLeader("this member is not the leader")
         if to not in self._offered:
@@ -344,11 +332,7 @@ class RaftLog:
         self._sharers.add(sender)
 
     async def adopt_store(
-        self,
-        index_min: Index | None = None,
-        *,
-        least: Index | None = None,
-        accepted: tuple[SnapshotMeta, int] | None = None,
+        self, index_min: Index, *, accepted: tuple[SnapshotMeta, int] | None = None
     ) -> None:
         """Wait for a snapshot of `index_min` or later, and replace this member's store by it.
 
@@ -356,7 +340,6 @@ class RaftLog:
         Returns when the log names the new store, from which the state machine continues.
         `accepted` is such a snapshot with its generation, if the caller has obtained it itself.
         """
-        index_min = either_name("index_min", index_min, least)  # its name in 0.1.0
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         engine, adoption = self._engine, Adoption(index_min, done, accepted)
 

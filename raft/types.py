@@ -56,7 +56,7 @@ class UnexpectedLogError(LogError):
 
 
 LogFault = UnexpectedLogError
-"""Its name in 0.2.0."""
+"""A second name, which the docs of 0.8.0 show."""
 
 
 class ProposalDropped(Exception):

@@ -2,8 +2,8 @@
 
 import re
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, replace
-from typing import Annotated, Final, Self
+from dataclasses import dataclass
+from typing import Annotated, Final
 
 from kvshim.base.json_values import LOCAL
 
@@ -49,18 +49,6 @@ class KeyGroup:
     """When an API server last compacted: 0 if never, None if Kubernetes does not use the store."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Culprit(KeyGroup):
-    """A runaway, with the JSON keys of 0.5.0. The selectors are always empty."""
-
-    selector: str = ""
-    field_selector: str = ""
-
-    @classmethod
-    def among(cls, groups: Sequence[KeyGroup]) -> Self | None:
-        return next((cls(**asdict(each)) for each in groups if each.is_runaway), None)
-
-
 @dataclass(frozen=True, slots=True)
 class StoreSize:
     """A member's store, in bytes."""
@@ -88,15 +76,12 @@ class SpaceReport:
     """Set if steady growth will reach the quota within a day."""
     is_compacted: bool = True
     """False if neither this member nor an API server compacts regularly."""
-    culprit: Culprit | None = None
+    culprit: KeyGroup | None = None
+    """The runaway among `largest`."""
     largest: Sequence[KeyGroup] = ()
     """Any runaway comes first."""
     sizes: Annotated[Sequence[StoreSize], LOCAL] = ()
     """For advice: the stores of all members that have a quota."""
-
-    def for_peers(self) -> Self:
-        """A member of 0.5.0 would advise deleting all that a culprit's empty selectors match."""
-        return replace(self, culprit=None)
 
 
 @dataclass(frozen=True, slots=True)

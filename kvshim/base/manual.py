@@ -14,33 +14,6 @@ from typing import Final
 from raft.paths import is_dir
 
 REFERENCE: Final = re.compile(r"(?<![\w/.-])docs/(?:dev/)?([\w-]+)\.md(?:#([\w-]+))?", re.ASCII)
-SUCCESSORS: Final = {
-    "advice": "recovery#follow-the-advice",
-    "auto": "joining#form-a-cluster-by-flags",
-    "backup-destinations": "backups",
-    "bad-weeks": "suites#bad-weeks",
-    "command-line": "first-steps#help",
-    "comparison": "limits#compared-with-etcd-kine-and-k8s-dqlite",
-    "compose": "containers#docker-compose",
-    "damaged-store": "recovery#a-damaged-store",
-    "database-recovery": "front-ends#failover-and-restore",
-    "divergence": "recovery#members-that-differ",
-    "dqlite": "microk8s#rescue-data-from-dqlite",
-    "etcd-data": "migrating#convert-etcds-data-in-place",
-    "fault-tolerance": "limits#fault-tolerance",
-    "front-ends-on-kubernetes": "front-ends#on-kubernetes",
-    "full-store#delete-with-little-memory": "full-store#choose-what-to-delete",
-    "kubeadm-recovery": "kubeadm#when-something-is-wrong",
-    "networks": "joining#slow-and-faulty-networks",
-    "notifications": "status#notifications",
-    "self-repair": "recovery#self-repair",
-    "status#members-that-differ": "recovery#members-that-differ",
-    "stolen-node": "certificates#a-stolen-node",
-    "tested": "limits#what-is-tested",
-    "ui": "inspecting#web-ui",
-    "undo": "inspecting#undo",
-}
-"""Former pages and sections, which older members' messages and installed alerts still name."""
 
 
 @cache
@@ -61,12 +34,8 @@ def reading_notes(text: str) -> list[str]:
     """A line for each page that `text` names. The text itself may be a user's, so it stays."""
     commands = {}
     with suppress(OSError):  # the message matters more, as in a shortage of descriptors
-        named = (each for each in REFERENCE.finditer(text) if _can_be_shown(each[1].lower()))
+        named = (each for each in REFERENCE.finditer(text) if each[1].lower() in pages())
         commands = {each[0]: command_for(each) for each in named}
     # A container ends with its main process, and its host may not have the program.
     where = " in a new container of this image" if os.getpid() == 1 else ""
     return [f"To read {name}, run{where}: {command}" for name, command in commands.items()]
-
-
-def _can_be_shown(page: str) -> bool:
-    return page in pages() or page in SUCCESSORS

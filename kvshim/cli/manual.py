@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from kvshim.base.errors import KvshimError
-from kvshim.base.manual import SUCCESSORS, pages
+from kvshim.base.manual import pages
 from kvshim.cli.output import table
 from kvshim.config.errors import UsageError
 from kvshim.config.flag_tables import nearest_of
@@ -25,14 +25,10 @@ def manual_lines(words: Sequence[str]) -> list[str]:
     link, _, anchor = words[0].lower().partition("#")
     name = link.removeprefix("../").removeprefix("docs/").removeprefix("dev/").removesuffix(".md")
     anchor = _anchor(" ".join([anchor, *words[1:]]).strip())
-    successor = SUCCESSORS.get(f"{name}#{anchor}") or SUCCESSORS.get(name)
-    name, _, successor_anchor = successor.partition("#") if successor else (name, "", "")
     if name not in known:
         raise _unknown("page", name, known, "kvshim help manual")
     text = known[name].read_text("utf-8").expandtabs()
     sections = _sections(text)
-    if successor and anchor not in sections:
-        anchor = successor_anchor
     if anchor:
         if anchor not in sections:
             raise _unknown("section", anchor, sections, f"kvshim help manual {name}")

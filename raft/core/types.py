@@ -98,10 +98,6 @@ class HardState(NamedTuple):
     commit: Index = NO_INDEX
 
 
-# 0.3.0 released it as a dataclass, so `dataclasses.replace` and `asdict` must accept it.
-dataclass(init=False, repr=False, eq=False)(HardState)
-
-
 class Role(Enum):
     """A member's role in its term; PRE_CANDIDATE is defined in thesis 9.6."""
 

@@ -166,10 +166,6 @@ class StateRow:
         )
 
 
-LogState = StateRow
-"""The name in 0.3.0."""
-
-
 def load_state(db: apsw.Connection, path: Path) -> StateRow:
     """Read the state row and check its checksum. Raises `LogError`."""
     with suppress(TypeError, ValueError, struct.error):  # a torn page has values of any type

@@ -6,7 +6,6 @@ Every method that changes something is atomic, and returns when that survives a 
 commit index and a compaction may be deferred (see `write`). The caller makes sure that only one
 process has the files. Errors are `LogError`.
 After an error the object must not be used, because a failed fsync must never be repeated.
-The parameters `cut_…` are the names of `compact_…` and `compacted_…` in 0.2.0.
 """
 
 import os
@@ -21,7 +20,6 @@ import apsw
 
 from raft.core.ready import Ready
 from raft.core.types import Compacted, HardState
-from raft.former_names import either_name
 from raft.history import Fork
 from raft.interface import Entry, Index, LogDamaged, LogError, MemberId, Term
 from raft.shortage import cannot_open_now
@@ -172,19 +170,15 @@ class LogStorage:
         cluster_id: int,
         member_id: int,
         *,
-        compacted_index: Index | None = None,
-        compacted_term: Term | None = None,
+        compacted_index: Index,
+        compacted_term: Term,
         term: Term,
-        cut_index: Index | None = None,
-        cut_term: Term | None = None,
     ) -> None:
         """Start a new cluster's log after `compacted_index`; the store holds all entries up to it.
 
         Every member of a new cluster starts with the same truncation point. Raises `LogError`, and
         changes nothing, when the log belongs to another member or is not empty.
         """
-        compacted_index = either_name("compacted_index", compacted_index, cut_index)
-        compacted_term = either_name("compacted_term", compacted_term, cut_term)
         self._check_identity(cluster_id, member_id)
         if self.last_index > 0 or self._state.term > 0:
             raise LogError(
@@ -257,7 +251,6 @@ class LogStorage:
         *,
         compact_through: Index | None = None,
         generation: int | None = None,
-        cut_through: Index | None = None,
     ) -> None:
         """Write what these Readies contain, all or nothing.
 
@@ -274,9 +267,8 @@ class LogStorage:
 
         Raises `ValueError` when the Readies do not fit the log.
         """
-        through = compact_through if cut_through is None else cut_through
         self.fork = readies[-1].fork
-        self._write(merged(readies), through, generation)
+        self._write(merged(readies), compact_through, generation)
 
     def append(
         self,
@@ -284,28 +276,14 @@ class LogStorage:
         *,
         hard_state: HardState | None = None,
         compact_through: Index | None = None,
-        cut_through: Index | None = None,
     ) -> None:
         """Like `write`, for entries that come from no Ready."""
-        through = compact_through if cut_through is None else cut_through
-        self._write(LogWrite(None, list(entries), hard_state), through, None)
+        self._write(LogWrite(None, list(entries), hard_state), compact_through, None)
 
     def compact(self, index: Index) -> None:
         """Remove all entries up to `index`, which the state machine must hold durably."""
         self._save(self._compacted_state(self._current_state, index))
         self._index.compact(index)
-
-    def cut(self, index: Index) -> None:
-        """The name of `compact` in 0.2.0."""
-        self.compact(index)
-
-    def cuttable(self, durable: Index, entries_kept: int, bytes_kept: int, slice_max: int) -> Index:
-        """The name of `compactable` in 0.2.0."""
-        return self.compactable(durable, entries_kept, bytes_kept, slice_max)
-
-    def begin_anew(self, cluster_id: int, *, generation: int) -> None:
-        """The name of `start_new_cluster` in 0.2.0."""
-        self.start_new_cluster(cluster_id, generation=generation)
 
     def save_commit(self) -> None:
         """Make the commit index durable, which otherwise follows with the next change of state."""

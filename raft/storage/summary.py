@@ -50,11 +50,6 @@ class LogSummary:
         """The last entry that was compacted: only the state machine holds its effect."""
         return Index(self.first_index - 1)
 
-    @property
-    def cut_index(self) -> Index:
-        """The name of `compacted_index` in 0.2.0."""
-        return self.compacted_index
-
 
 def summarize(path: Path, options: LogOptions | None = None) -> LogSummary | None:
     """Read an existing log; None if a crash interrupted its creation. Raises `LogError`."""

@@ -20,16 +20,11 @@ from raft.transport.options import (
 from raft.transport.traffic import Timed, Traffic
 from raft.transport.transport import PeerStatus, PeerTransport
 
-CarriedClient = ForwardedClient  # the names in 0.1.0
-ClientTaker = ForwardedClientServer
-
 __all__ = [
     "Announcement",
     "Authorize",
     "CallPeer",
     "CallRefused",
-    "CarriedClient",
-    "ClientTaker",
     "Formats",
     "ForwardedClient",
     "ForwardedClientServer",

@@ -9,7 +9,6 @@ from secrets import randbits
 from typing import Final, Protocol, Self
 
 from raft.core.messages import InstallSnapshot, Message
-from raft.former_names import former_fields
 from raft.transport.rate_limit import Rate
 from raft.transport.traffic import Timed
 from raft.types import MemberId
@@ -23,10 +22,6 @@ FIRST_FORMAT: Final = 1
 
 NON_MEMBER: Final = MemberId(0)
 """A node that is not a member of this cluster. It may only make calls that are open to all."""
-
-STRANGER: Final = NON_MEMBER
-"""Its name in 0.2.0."""
-
 
 ANNOUNCED_URLS_MAX: Final = 8
 URL_CHARACTERS_MAX: Final = 255
@@ -175,11 +170,6 @@ def never_removed(member: int) -> bool:
     return False
 
 
-@former_fields(
-    stranger_call_bytes_max="non_member_call_bytes_max",
-    stranger_calls_per_second="non_member_calls_per_second",
-    strangers_max="non_members_max",
-)
 @dataclass(frozen=True, slots=True)
 class TransportOptions:
     """Sizes in bytes, times in seconds. A transport without `server_tls` cannot listen with TLS."""

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Final
 
 from raft.core.messages import Message
-from raft.former_names import either_name
 from raft.transport.acceptor import Acceptor, Listener, open_listeners
 from raft.transport.calls import Caller, CallServer, Handler
 from raft.transport.channels import PeerChannels
@@ -239,24 +238,9 @@ class PeerTransport:
         """
         await self._dialler.verify(url, member)
 
-    def handle(
-        self,
-        method: str,
-        handler: Handler,
-        *,
-        open_to_non_members: bool = False,
-        open_to_strangers: bool = False,
-    ) -> None:
-        """Register the handler of `method`; a handler refuses with `CallRefused`.
-
-        `open_to_strangers` is the name of `open_to_non_members` in 0.2.0.
-        """
-        is_open = open_to_non_members or open_to_strangers
-        self._server.handle(method, handler, open_to_non_members=is_open)
-
-    async def carry(self, to: MemberId, client: ForwardedClient) -> asyncio.Transport:
-        """The name of `forward_client` in 0.1.0."""
-        return await self.forward_client(to, client)
+    def handle(self, method: str, handler: Handler, *, open_to_non_members: bool = False) -> None:
+        """Register the handler of `method`; a handler refuses with `CallRefused`."""
+        self._server.handle(method, handler, open_to_non_members=open_to_non_members)
 
     async def forward_client(self, to: MemberId, client: ForwardedClient) -> asyncio.Transport:
         """Have a member serve a client of this one. Returns the transport for the client's bytes.
@@ -272,14 +256,9 @@ class PeerTransport:
                 failure = error
         raise failure
 
-    def serve_clients(
-        self,
-        server: ForwardedClientServer | None = None,
-        *,
-        taker: ForwardedClientServer | None = None,
-    ) -> None:
+    def serve_clients(self, server: ForwardedClientServer) -> None:
         """Set the server of the clients that other members forward here."""
-        self._clients.server = either_name("server", server, taker)  # its name in 0.1.0
+        self._clients.server = server
 
     def is_silent(self, member: MemberId) -> bool:
         """Has the member stopped sending, even if its connections are still open? Event loop."""

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from kvshim.admin.status_codes import StatusCode
-from kvshim.base.manual import REFERENCE, SUCCESSORS, command_for
+from kvshim.base.manual import REFERENCE, command_for
 from kvshim.cli.main import main
 from kvshim.cli.output import say, say_json
 from kvshim.notifications.messages import Occasion, compose
 from tests.support.messages import says, wording
-from tests.support.previous_versions import RELEASES, NoHistory, lines_of
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, NoHistory, lines_of
 
 ROOT = Path(__file__).parents[2]
 PAGES = [*sorted(ROOT.glob("docs/*.md")), *sorted(ROOT.glob("docs/dev/*.md"))]
@@ -70,8 +70,7 @@ def test_unknown_page_or_section_gets_a_command_that_works(words, advised, print
     assert printed(advised)
 
 
-def test_every_page_and_section_that_a_message_names_can_be_shown(printed, monkeypatch):
-    monkeypatch.setattr("kvshim.cli.manual.SUCCESSORS", {})
+def test_every_page_and_section_that_a_message_names_can_be_shown(printed):
     files = [path for name in ("kvshim", "deploy") for path in (ROOT / name).rglob("*")]
     texts = (path.read_text() for path in files if path.suffix in (".py", ".txt", ".yml", ".yaml"))
     commands = {command_for(each) for text in texts for each in REFERENCE.finditer(text)}
@@ -80,35 +79,18 @@ def test_every_page_and_section_that_a_message_names_can_be_shown(printed, monke
         assert printed(command).startswith("#")
 
 
-def test_every_page_and_section_that_a_release_names_can_be_shown(printed):
+def test_every_page_and_section_that_the_previous_release_names_can_be_shown(printed):
     try:
-        text = "".join(lines_of(each, ".md", "kvshim", "deploy") for each in RELEASES.values())
+        text = lines_of(RELEASES[PREVIOUS_RELEASE], ".md", "kvshim", "deploy")
     except NoHistory as error:
         pytest.skip(str(error))
     commands = {command_for(each) for each in REFERENCE.finditer(text)}
-    assert "kvshim help manual self-repair members-that-differ" in commands
+    assert len(commands) > 30
     for command in sorted(commands):
         assert printed(command).startswith("#")
 
 
-def test_former_page_shows_its_successor(printed):
-    def shown(words):
-        return printed(f"kvshim help manual {words}")
-
-    assert not SUCCESSORS.keys() & {page.stem for page in PAGES}
-    for former, successor in SUCCESSORS.items():
-        assert shown(former) == shown(successor)
-    assert shown("self-repair a-damaged-value") == shown("recovery a-damaged-value")
-    assert shown("self-repair turn-it-off") == shown("recovery self-repair")
-
-
-def test_message_of_an_older_member_gets_the_command_for_a_former_page(capsys):
-    say("see docs/undo.md")
-    assert says(capsys.readouterr().err, wording("help.to_read", command="kvshim help manual undo"))
-
-
-def test_help_names_commands_instead_of_files(printed, monkeypatch):
-    monkeypatch.setattr("kvshim.cli.manual.SUCCESSORS", {})
+def test_help_names_commands_instead_of_files(printed):
     topics = ["flags", "man", *map(str, StatusCode)]
     text = "".join(printed(f"kvshim help {topic}") for topic in topics)
     assert re.findall(r"\S*\.md\b", text) == []

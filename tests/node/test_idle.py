@@ -30,7 +30,6 @@ NEEDLESS = {
     "grpc": "--transport=grpcio",
     "jwt": "--auth-token=jwt",
     "kvshim.cli.cluster.setup": "kvshim setup",
-    "kvshim.former_paths": "programs that import the module paths of 0.3.0",
     "kvshim.inspection.kubernetes": "the commands that look inside the store",
     "kvshim.migration": "the move from K3s, k0s or MicroK8s",
     "kvshim.notifications.notifier": "--notify-file and --heartbeat-url-file",

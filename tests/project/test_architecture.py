@@ -59,7 +59,7 @@ LAYERS = [
     "logs",
     "config",
     "base",
-    "pb former_paths __version__",
+    "pb __version__",
 ]
 LEVELS = {f"kvshim.{name}": level for level, row in enumerate(LAYERS) for name in row.split()}
 GROUPS = [

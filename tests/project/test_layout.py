@@ -1,10 +1,9 @@
-"""The tests mirror the source, share code through support modules, and use the present paths."""
+"""The tests mirror the source, and share code through support modules."""
 
 from functools import cache
 
 import pytest
 
-from kvshim.former_paths import present_path
 from tests.project.sources import ROOT, imports, modules
 
 pytestmark = [pytest.mark.long, pytest.mark.ci]
@@ -21,12 +20,6 @@ def all_imports() -> list[tuple[str, str]]:
 def test_nothing_imports_a_test_file():
     planted = ("tests.raft.test_a", "tests.raft.test_b.helper")
     assert [pair for pair in [*all_imports(), planted] if ".test_" in pair[1]] == [planted]
-
-
-def test_nothing_imports_a_former_path():
-    planted = ("kvshim.node.a", "kvshim.apply.machine")
-    pairs = [*all_imports(), planted]
-    assert [pair for pair in pairs if present_path(pair[1]) != pair[1]] == [planted]
 
 
 def test_each_folder_of_tests_mirrors_a_package():

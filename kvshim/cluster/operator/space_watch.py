@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Final
 
 from kvshim.admin.calls import StatusRequest
-from kvshim.admin.space import Culprit, CulpritQuery, KeyGroup, SpaceReport, plain_name
+from kvshim.admin.space import CulpritQuery, KeyGroup, SpaceReport, plain_name
 from kvshim.base.child import running_child
 from kvshim.base.child_process import python_command
 from kvshim.base.component import first_of
@@ -99,7 +99,7 @@ class SpaceWatch:
             disk_is_low=state.disk_is_low,
             full_in_seconds=self._full_in_seconds(),
             is_compacted=self._is_compacted(),
-            culprit=Culprit.among(self._largest),
+            culprit=next((each for each in self._largest if each.is_runaway), None),
             largest=self._largest,
         )
 

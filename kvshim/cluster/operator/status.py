@@ -251,11 +251,9 @@ class ClusterStatus:
 
     async def handle(self, request: str) -> PeerReport:
         """Answer another member."""
-        view = self._view()
-        view = replace(view, space=view.space.for_peers() if view.space else None)
         backs_up = self._context.config.backup is not None
         status = PeerReport(
-            view,
+            self._view(),
             self._reported(),
             backup_configured=backs_up,
             settings_counter=self._settings.get(),

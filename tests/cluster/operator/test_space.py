@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvshim.admin.space import Culprit, SpaceReport
+from kvshim.admin.space import KeyGroup, SpaceReport
 from kvshim.admin.status import Cause, Severity
 from kvshim.cluster.operator import space_watch
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts, StoreFacts
@@ -22,7 +22,7 @@ from tests.store.exchange.support import change, open_store
 from tests.support.messages import says, wording
 
 MIB = 1 << 20
-PODS = Culprit(resource="pods", keys=9, live_bytes=80 * MIB, history_bytes=0, is_history=False)
+PODS = KeyGroup(resource="pods", keys=9, live_bytes=80 * MIB, history_bytes=0, is_history=False)
 
 
 def diagnosis(in_use, space, free=9000, answering=3, **facts):
@@ -141,7 +141,6 @@ def test_quota_and_snapshot_come_first_where_they_fit(free, answering, quota, ha
     assert ("snapshot" in second.command) == has_snapshot
 
 
-def test_guess_of_an_older_member_is_ignored_and_it_gets_no_culprit():
+def test_culprit_alone_changes_no_advice():
     report = SpaceReport(culprit=PODS)
     assert diagnosis(90, report).causes == diagnosis(90, SpaceReport()).causes
-    assert report.for_peers().culprit is None
