@@ -46,15 +46,6 @@ def check_request(r: Replica, m: AppendRequest) -> None:
     found = _compare(r, marks, m.last_index if knows_end else None)
     if found.is_forked:
         _record_lack(r, m.sender, found.index)
-    elif not m.marks and _has_other_sum(r, m):
-        _record_lack(r, m.sender, m.prev_index)
-
-
-def _has_other_sum(r: Replica, m: AppendRequest) -> bool:
-    """A leader of 0.4.0 or earlier sends only this checksum."""
-    if not m.prev_sum or not r.log.matches(m.prev_index, m.prev_term):
-        return False
-    return r.log.checksum(m.prev_index) not in (0, m.prev_sum)
 
 
 def check_snapshot(r: Replica, m: InstallSnapshot) -> None:
@@ -143,9 +134,9 @@ def on_question(r: Replica, m: PreVoteRequest) -> None:
 
 
 def on_answer(r: Replica, m: PreVoteResponse) -> None:
-    """Judge the answer to the current question. An answer of 0.3.0 has no nonce, and no marks."""
+    """Judge the answer to the current question."""
     inquiry = r.inquiry
-    if inquiry is None or m.granted or (m.nonce is not None and m.nonce != inquiry.nonce):
+    if inquiry is None or m.granted or m.nonce != inquiry.nonce:
         return
     if r.is_forked:
         _on_answer_with_record(r, inquiry, m)
@@ -173,7 +164,7 @@ def _on_answer_without_record(r: Replica, inquiry: Inquiry, m: PreVoteResponse) 
         _record_lack(r, m.sender, found.index)
     elif m.leads and not is_same and r.refuses_term:
         record(r, m.sender, inquiry.index, r.refusal)
-    elif m.sender == r.leader and (m.leads or not m.last_index):
+    elif m.sender == r.leader and m.leads:
         r.inquiry = None
         r.send_after_persist(AppendResponse(r.id, m.sender, r.term, inquiry.index))
 

@@ -13,7 +13,6 @@ if a quorum has it, so that a restarted state machine is never ahead of its log.
 from collections import deque
 from collections.abc import Sequence
 from typing import Final, Protocol
-from zlib import crc32
 
 from raft.core.types import Compacted, Entry, EntryKind, InvariantBroken, SnapshotMeta
 from raft.history import MARKS_MAX, EntryMark
@@ -123,12 +122,6 @@ class Log:
             return index <= self.last_index and self.term_at(index) == term
         except Compacted:
             return False
-
-    def checksum(self, index: Index) -> int:
-        """Return the CRC-32 of an entry's data; 0 when it is empty or cannot be read."""
-        if not self.first_index <= index <= self.last_index:
-            return 0
-        return crc32(self.entries(index, index, 0)[0].data)
 
     def mark(self, index: Index) -> EntryMark:
         """Return the mark of an entry from first_index - 1 on."""

@@ -35,8 +35,7 @@ class PreVoteQuestion(Enum):
 class PreVoteRequest(Envelope):
     """Asks a `PreVoteQuestion`.
 
-    `term_question` and `marks_question` use this message because every version answers a pre-vote
-    of term 0.
+    `term_question` and `marks_question` use this message too, with term 0.
     """
 
     last_index: Index
@@ -68,8 +67,8 @@ class PreVoteResponse(Envelope):
     """The answer. `term` is the one asked about if granted, else the sender's own."""
 
     granted: bool
-    nonce: int | None = 0
-    """That of the request; None from a member of 0.3.0 or earlier."""
+    nonce: int = 0
+    """That of the request."""
     voters: tuple[MemberId, ...] = ()
     """For `TERM`: the voters as of the entry `commit`."""
     commit: Index = NO_INDEX
@@ -99,8 +98,8 @@ class VoteResponse(Envelope):
 class AppendRequest(Envelope):
     """AppendEntries (paper 5.3).
 
-    While a leader probes, `last_index` is the end of its log and `prev_sum` the checksum of its
-    entry at `prev_index` (`Log.checksum`). `marks` go back from that entry (`Log.marks`).
+    While a leader probes, `last_index` is the end of its log, and `marks` go back from its entry
+    at `prev_index` (`Log.marks`).
     """
 
     prev_index: Index
@@ -108,7 +107,6 @@ class AppendRequest(Envelope):
     entries: tuple[Entry, ...]
     commit: Index
     last_index: Index
-    prev_sum: int
     marks: tuple[EntryMark, ...]
 
     def __init__(  # noqa: PLR0917
@@ -121,7 +119,6 @@ class AppendRequest(Envelope):
         entries: tuple[Entry, ...],
         commit: Index,
         last_index: Index = NO_INDEX,
-        prev_sum: int = 0,
         marks: tuple[EntryMark, ...] = (),
     ) -> None:
         self.sender = sender
@@ -132,7 +129,6 @@ class AppendRequest(Envelope):
         self.entries = entries
         self.commit = commit
         self.last_index = last_index
-        self.prev_sum = prev_sum
         self.marks = marks
 
 

@@ -114,7 +114,7 @@ def send_append(r: Replica, to: MemberId, progress: Progress, *, empty: bool) ->
     request = AppendRequest(r.id, to, r.term, prev, prev_term, entries, r.log.commit)
     if progress.flow is Flow.PROBE:
         request.last_index = r.log.last_index
-        request.prev_sum, request.marks = r.log.checksum(prev), r.log.marks(prev)
+        request.marks = r.log.marks(prev)
         if entries and entries[0].size > PROBE_BYTES_MAX:
             entries, progress.paused = (), True
             request.entries = entries

@@ -76,8 +76,8 @@ def on_message(r: Replica, survey: TermSurvey, m: Message) -> None:
 
 
 def is_fresh(survey: TermSurvey, m: PreVoteResponse) -> bool:
-    """Does it answer this survey? For an answer of 0.3.0, only the transport ensures that."""
-    return not m.granted and (m.nonce is None or m.nonce == survey.nonce)
+    """Does it answer this survey?"""
+    return not m.granted and m.nonce == survey.nonce
 
 
 def has_majority(survey: TermSurvey) -> bool:

@@ -150,14 +150,13 @@ class VoteResponse(_message.Message):
     def __init__(self, term: _Optional[int] = ..., granted: _Optional[bool] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("term", "prev_index", "prev_term", "commit", "entries", "last_index", "prev_sum", "marks")
+    __slots__ = ("term", "prev_index", "prev_term", "commit", "entries", "last_index", "marks")
     TERM_FIELD_NUMBER: _ClassVar[int]
     PREV_INDEX_FIELD_NUMBER: _ClassVar[int]
     PREV_TERM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
-    PREV_SUM_FIELD_NUMBER: _ClassVar[int]
     MARKS_FIELD_NUMBER: _ClassVar[int]
     term: int
     prev_index: int
@@ -165,9 +164,8 @@ class AppendRequest(_message.Message):
     commit: int
     entries: _containers.RepeatedCompositeFieldContainer[Entry]
     last_index: int
-    prev_sum: int
     marks: _containers.RepeatedCompositeFieldContainer[Mark]
-    def __init__(self, term: _Optional[int] = ..., prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., last_index: _Optional[int] = ..., prev_sum: _Optional[int] = ..., marks: _Optional[_Iterable[_Union[Mark, _Mapping]]] = ...) -> None: ...
+    def __init__(self, term: _Optional[int] = ..., prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., last_index: _Optional[int] = ..., marks: _Optional[_Iterable[_Union[Mark, _Mapping]]] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
     __slots__ = ("term", "index")

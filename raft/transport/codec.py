@@ -124,7 +124,6 @@ def _encode_append(message: AppendRequest) -> bytes:
         prev_term=message.prev_term,
         commit=message.commit,
         last_index=message.last_index,
-        prev_sum=message.prev_sum,
     )
     for mark in message.marks:
         wire.marks.add(index=mark.index, term=mark.term, crc=mark.crc)
@@ -152,7 +151,6 @@ def _decode_append(sender: MemberId, to: MemberId, body: bytes) -> AppendRequest
         entries,
         Index(wire.commit),
         last_index,
-        wire.prev_sum,
         _decode_marks(wire.marks) if last_index else (),
     )
 
@@ -185,14 +183,13 @@ def _encode_pre_vote_response(message: PreVoteResponse) -> bytes:
 
 def _decode_pre_vote_response(sender: MemberId, to: MemberId, body: bytes) -> PreVoteResponse:
     wire = pb.PreVoteResponse.FromString(body)
-    nonce = wire.nonce if wire.HasField("nonce") else None
     voters = tuple([MemberId(voter) for voter in wire.voters])
     return PreVoteResponse(
         sender,
         to,
         Term(wire.term),
         wire.granted,
-        nonce,
+        wire.nonce,
         voters,
         Index(wire.commit),
         _decode_marks(wire.marks),

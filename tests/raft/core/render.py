@@ -7,7 +7,7 @@ from raft.core import ConfChange, CoreStatus, Entry, EntryKind, Membership, Prop
 from raft.core.messages import Envelope, PreVoteResponse
 from raft.core.types import SnapshotMeta
 
-HIDDEN = ("session", "prev_sum", "nonce", "marks")
+HIDDEN = ("session", "nonce", "marks")
 
 
 def message(m: Envelope) -> str:

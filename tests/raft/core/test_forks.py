@@ -1,7 +1,5 @@
 """A member whose leader lacks committed entries keeps its own, also after a restart."""
 
-from dataclasses import replace
-
 import pytest
 
 from raft.core import rollback
@@ -145,17 +143,6 @@ def test_repeated_probes_and_answers_are_no_proof() -> None:
         cluster.play("propose 1 a", "stabilize").wire.extend(sent)
     assert any(isinstance(each, PreVoteResponse) and each.leads for each in sent)
     assert not any(each.fork for each in cluster.members.values())
-
-
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
-def test_answer_of_an_earlier_release_lets_a_follower_continue(release: str) -> None:
-    cluster = Cluster().play("add 1 2 3", "campaign 1", "stabilize")
-    node = cluster.members[2].node
-    node.step(AppendRequest(1, 2, 2, 1, 1, (), 2, last_index=2))
-    (question,) = node.ready().messages
-    answer = PreVoteResponse(1, 2, 2, granted=False, nonce=question.nonce)
-    node.step(replace(answer, nonce=None) if release == "0.3.0" else answer)
-    assert [each.index for each in node.ready().after_persist] == [2]
 
 
 def test_evidence_survives_the_wire() -> None:

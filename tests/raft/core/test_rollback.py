@@ -7,7 +7,6 @@ import pytest
 from raft.core import InvariantBroken, SnapshotMeta
 from raft.core.messages import Heartbeat, InstallSnapshot, PreVoteRequest, PreVoteResponse
 from raft.core.types import UNKNOWN_TERM
-from raft.pb import peer_pb2
 from raft.transport.codec import decode, encode
 from raft.transport.frames import FrameKind
 from tests.raft.core.cluster import Cluster
@@ -109,9 +108,8 @@ def test_status_shows_the_refusal_of_a_leader_until_it_ends() -> None:
     assert not node.log_status(0).refusal
 
 
-def test_only_an_answer_of_an_earlier_release_lacks_the_nonce() -> None:
+def test_answer_keeps_its_nonce_on_the_wire() -> None:
     kind = FrameKind.PRE_VOTE_RESPONSE
     for nonce in (0, 1 << 63):
         answer = PreVoteResponse(1, 3, 7, granted=False, nonce=nonce, voters=(1, 3), commit=9)
         assert decode(1, 3, kind, encode(answer)[1]) == answer
-    assert decode(1, 3, kind, peer_pb2.PreVoteResponse(term=7).SerializeToString()).nonce is None
