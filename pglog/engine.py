@@ -209,11 +209,6 @@ class PostgresEngine:
         self._role.note(RoleEvent.HAND_OVER_ENDED)
         self._must_read_leader = True
 
-    def note_missing_entry(self, term: int) -> None:
-        """A front end has applied an entry of this term that the log lacks."""
-        if self._role.leads and self._loss.report(term):
-            self._must_read_leader = True
-
     def require_new_epoch(self) -> None:
         """Begin a new epoch if this front end leads, since the database was unavailable."""
         self._must_read_leader = self._must_read_leader or self._role.leads
@@ -469,7 +464,7 @@ class PostgresEngine:
         if not append(session, record, batch) or session.warning:
             return
         if announces:
-            self._loss.announced(record.epoch)
+            self._loss.announced()
             self._observer.history_lost(
                 "PostgreSQL was restored or failed over, and may have lost the latest acknowledged"
                 " writes: the revision was bumped, and watches must restart"

@@ -16,7 +16,6 @@ class LossTracker:
         """The database may have lost entries that other front ends have acknowledged."""
         self.is_owed = False
         """It has lost entries that were applied here, and nobody has announced that yet."""
-        self._announced_epoch = 0
 
     def outlived_failover(
         self, seen: LeaderRecord, database: Stamp, leadership: tuple[int, int]
@@ -32,16 +31,9 @@ class LossTracker:
         is_unsure = _has_changed(seen, database) and not self._was_last_writer(seen, leadership)
         self.is_suspected = self.is_suspected or is_unsure or seen.epoch < leadership[1]
 
-    def report(self, term: int) -> bool:
-        """Another front end has a lost entry of this term; True if that needs an announcement."""
-        is_unannounced = term >= self._announced_epoch
-        self.is_suspected = self.is_suspected or is_unannounced
-        return is_unannounced
-
-    def announced(self, epoch: int) -> None:
-        """This front end has begun `epoch` with an announcement."""
+    def announced(self) -> None:
+        """This front end has begun an epoch with an announcement."""
         self.is_suspected = self.is_owed = False
-        self._announced_epoch = epoch
 
     def _was_last_writer(self, seen: LeaderRecord, leadership: tuple[int, int]) -> bool:
         return seen.writer == leadership[0] == self._member_id and seen.epoch >= leadership[1]

@@ -33,7 +33,6 @@ from pglog.wire import (
     ENTRIES,
     INDEX,
     LEAD,
-    MISSING,
     PROPOSE,
     TIMELINE,
     CommittedEntries,
@@ -146,7 +145,6 @@ class PostgresLog(EngineObserver, MonitorObserver):
             ENTRIES: self._take_entries,
             PROPOSE: self._take_proposals,
             LEAD: self._accept_lead,
-            MISSING: self._take_missing,
             TIMELINE: self._take_timeline,
         }
         """The methods that other front ends call. A handler refuses with `CallRefused`."""
@@ -361,12 +359,6 @@ class PostgresLog(EngineObserver, MonitorObserver):
         self._engine.mailbox.put(partial(self._engine.order_take_over, record, done))
         if not await leads:
             raise CallRefused("not-leading", "this front end could not become the writer")
-        return b""
-
-    async def _take_missing(self, payload: bytes) -> bytes:
-        if not self._engine.writes or len(payload) != INDEX.size:
-            raise CallRefused("not-leading", "this front end is not the writer")
-        self._engine.mailbox.put(partial(self._engine.note_missing_entry, INDEX.unpack(payload)[0]))
         return b""
 
     async def _take_timeline(self, payload: bytes) -> bytes:

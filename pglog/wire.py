@@ -24,9 +24,6 @@ A call without commands asks whether the receiver leads.
 LEAD: Final = "pglog/lead"
 """From a writer that transfers its leadership: the receiver must take over."""
 
-MISSING: Final = "pglog/missing"
-"""From a front end of 0.2.0 to the writer: the term of an applied entry that the log has lost."""
-
 TIMELINE: Final = "pglog/timeline"
 """To all: a newer timeline of the database, as text."""
 
@@ -52,7 +49,7 @@ class Malformed(Exception):
 class CommittedEntries:
     """Batches after `before`, and the last entry that `writer` has committed in its epoch.
 
-    `timeline` is where it has committed them; 0.2.0 neither sends nor reads it.
+    `timeline` is where it has committed them.
     """
 
     epoch: int

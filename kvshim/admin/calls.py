@@ -145,9 +145,8 @@ class RolesReply:
 
     voters: int
     standbys: int
-    tie_breaker: bool | None = None
-    """None from version 0.3.0, which ignores it in the request."""
-    has_two_voters: bool = False
+    tie_breaker: bool
+    has_two_voters: bool
 
 
 ROLES: Final = AdminCall("roles", RolesRequest, RolesReply, CallNeeds.OWN_LOG)
@@ -192,13 +191,12 @@ class BackupSettings:
     url: str
     key_file: str
     """Empty if backups are not encrypted."""
-    cluster_id: Annotated[int | None, OMIT_NONE] = None
-    """None from version 0.2.0."""
-    founding: int = 0
+    cluster_id: int
+    founding: int
     """Distinguishes clusters that have the same id."""
-    keep_ms: Annotated[int | None, OMIT_NONE] = None
-    keep_daily_ms: Annotated[int | None, OMIT_NONE] = None
-    """The retention in force. Both since 0.7.0."""
+    keep_ms: int
+    keep_daily_ms: int
+    """The retention in force."""
 
 
 BACKUP_SETTINGS: Final = AdminCall("backup", Empty, BackupSettings)

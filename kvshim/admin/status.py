@@ -1,8 +1,8 @@
 """The values of `kvshim status`. Pure.
 
 As JSON they pass through the admin socket, between members, and to scripts; docs/status.md explains
-the keys. A field with a default is one that an older version does not send. Times are UTC in the
-format of RFC 3339, unless their name ends in `_ms`: those are Unix times, and 0 means never.
+the keys. A new field needs a default, since the previous release does not send it. Times are UTC in
+the format of RFC 3339, unless their name ends in `_ms`: those are Unix times, and 0 means never.
 """
 
 from collections.abc import Sequence
@@ -166,7 +166,7 @@ class MemberStatus(MemberSummary):
     failure: str = ""
     """Why it is not reachable."""
     tls: Annotated[TlsVerdict | None, OMIT_NONE] = None
-    """None without a failure, or if an older member gave only its text."""
+    """None without a failure."""
     recovered_into: Annotated[int, HEX] = 0
     """The id of the cluster that `kvshim recover` made from its data."""
     program_version: int | None
@@ -244,7 +244,7 @@ class PeerReport:
     writes: Annotated[bool | None, OMIT_NONE] = None
     """Whether a read and a write have just succeeded; None if it has not tried them."""
     backup_configured: bool = False
-    """It runs with --backup-to. Versions before 0.6.0 do not say."""
+    """It runs with --backup-to."""
     settings_counter: int = 0
     """The changes of `kvshim setup` that it has; 0 if that is unknown."""
 

@@ -243,7 +243,7 @@ def _store(store: MemberView | EndpointStatus, label: str) -> str:
 
 
 def _versions(view: MemberView) -> Iterator[str]:
-    """A line if members run different versions. An old leader may not know all versions."""
+    """A line if members run different versions."""
     runs_at = view.cluster_version
     listed = {_name(member): member.program_version for member in view.members}
     known = {version for version in listed.values() if version} | {view.program_version}

@@ -15,8 +15,7 @@ SCHEMA_DEFAULT: Final = "kvshim"
 HIDDEN: Final = "***"
 
 _SCHEMA_PARAMETER: Final = "kvshim_schema"
-"""Carries the schema in the address of a move. Version 0.2.0 passes it to libpq, which refuses it,
-so such a member never uses the default schema by mistake."""
+"""Carries the schema in the address of a move."""
 
 _OTHER_SECRETS: Final = (
     "sslpassword",

@@ -43,7 +43,7 @@ class NodeNotes:
             if time.monotonic() - began >= _CALL_SECONDS_MAX:
                 self._silent_until = began + _SILENT_SECONDS
             return self._without_answer()
-        except AdminError:  # an older version, which commits within a second by itself
+        except AdminError:  # a refusal; the node commits within a second by itself
             return []
         if reply.is_spare:
             return [

@@ -22,7 +22,7 @@ from typing import Any, Final, Protocol, cast
 from kvshim.base.child_process import python_replaced
 from kvshim.base.errors import StorageError, os_errors_as
 from kvshim.base.shortage import is_shortage
-from kvshim.base.text import go_duration, printable, printable_json
+from kvshim.base.text import printable, printable_json
 from kvshim.config import ConfigError, LogConfig, LogFormat, Url
 from kvshim.logs.console import console_line
 from kvshim.logs.output import Descriptor, LogSink, QueuedOutput

@@ -88,6 +88,7 @@ from kvshim.recovery.comparison.member_client import peer_options
 from kvshim.serving.api.authenticator import Authenticator
 from kvshim.store.apply.hooks import ApplyHooks
 from kvshim.store.apply.machine import ApplyMachine
+from kvshim.store.apply.versions import TIE_BREAKER_VERSION
 from kvshim.store.backend.hooks import StoreHooks
 from kvshim.store.watch.budget import WatchBudget
 from kvshim.store.watch.hub import Hub
@@ -642,7 +643,9 @@ def _peers(core: _Core, removal: MemberRemoval, tls: MemberTls) -> Peers:
         removal,
         replace(
             with_scaled_timeouts(options, config.election_ms),
-            formats=Formats(FORMAT_VERSION, lambda: version.current),
+            formats=Formats(
+                FORMAT_VERSION, lambda: version.current, oldest_of_protocol_1=TIE_BREAKER_VERSION
+            ),
         ),
         listen_urls=tls.listen_urls,
         founding=core.storage.founding_id,

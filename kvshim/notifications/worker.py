@@ -104,7 +104,7 @@ def _prepare(job: Mapping[str, Any], position: int, url: str) -> _Send:
         return HeartbeatUrl(url).call
     from kvshim.notifications.apprise_line import AppriseLine, Receipts
 
-    earlier = job.get("receipts", {}).get(url, ())  # a node of 0.4.0 may run during an upgrade
+    earlier = job["receipts"].get(url, ())
     line = AppriseLine(url, Receipts(earlier, partial(_report, position, "receipt")))
     return partial(line.send, job["message"])
 

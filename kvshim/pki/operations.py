@@ -53,13 +53,6 @@ def new_request() -> tuple[bytes, bytes]:
     return key_pem(key), make_csr(key)
 
 
-def issue(  # noqa: PLR0917
-    ca: KeyAndCertificate, csr: bytes, cluster_id: int, member_id: int, hosts: list[str], now: float
-) -> bytes:
-    """A member's certificate, for a running node of version 0.3.0."""
-    return issue_above(ca, csr, (cluster_id, member_id), hosts, now, None)
-
-
 def issue_above(  # noqa: PLR0917
     ca: KeyAndCertificate,
     csr: bytes,

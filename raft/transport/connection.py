@@ -4,7 +4,7 @@ After `deliver_to`, a callback gets all frames of one read at once. Until then t
 `receive`. While many wait, nothing is read from the socket, so that TCP holds back the sender.
 
 A ping waits behind a long transfer, so the receiver reports its progress unasked: by a pong whose
-body holds the milliseconds that the current frame has taken. Older versions ignore the body.
+body holds the milliseconds that the current frame has taken.
 """
 
 import asyncio

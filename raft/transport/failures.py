@@ -20,18 +20,12 @@ class TlsReason(str):
         return reason
 
 
-class UnclassifiedReason(str):
-    """A refusal by an older member, which does not say whether it is about a certificate."""
-
-    __slots__ = ()
-
-
 def with_url(url: str, reason: str) -> str:
     """The reason after the URL and a colon, with its class."""
     text = f"{url}: {reason}"
     if isinstance(reason, TlsReason):
         return TlsReason(text, reason.replaced_member)
-    return UnclassifiedReason(text) if isinstance(reason, UnclassifiedReason) else text
+    return text
 
 
 class ConnectionEnded(OSError):
@@ -43,7 +37,7 @@ class ConnectionEnded(OSError):
 
 def describe(error: BaseException) -> str:
     """Why a connection failed, as a phrase."""
-    if error.args and isinstance(error.args[0], TlsReason | UnclassifiedReason):
+    if error.args and isinstance(error.args[0], TlsReason):
         return error.args[0]
     if isinstance(error, ssl.SSLCertVerificationError):
         return TlsReason(f"cannot verify the peer's certificate: {error.verify_message}")

@@ -11,13 +11,14 @@ from google.protobuf.message import DecodeError
 
 from raft.pb import peer_pb2 as pb
 from raft.transport.connection import FrameConnection
-from raft.transport.failures import TlsReason, UnclassifiedReason
+from raft.transport.failures import TlsReason
 from raft.transport.frames import FrameKind, ProtocolError, frame
 from raft.transport.options import (
     FIRST_FORMAT,
     NEWEST_VERSION,
     NON_MEMBER,
     OLDEST_VERSION,
+    SKIP_ADVICE,
     Announcement,
     Hello,
     Identity,
@@ -108,7 +109,7 @@ async def dial_handshake(
         raise _refused(answer, other, me, mismatch, is_dialled=is_dialled)
     if not OLDEST_VERSION <= answer.version <= NEWEST_VERSION:
         raise HandshakeRefused(f"the peer uses unsupported protocol version {answer.version}")
-    reason = mismatch or options.formats.refusal(other.format_version)
+    reason = mismatch or options.formats.refusal(other.format_version, answer.version)
     if reason is not None:
         raise HandshakeRefused(reason)
     return other
@@ -136,7 +137,7 @@ async def accept_handshake(
         hello.run_id,
     )
     version = min(NEWEST_VERSION, hello.newest_version)
-    reason = _refusal(hello, other, version, me) or options.formats.refusal(announced)
+    reason = _refusal(hello, other, version, me) or options.formats.refusal(announced, version)
     is_removed = _is_removed(connection, other, options)
     if reason is None and other.member_id != NON_MEMBER and not is_removed:
         reason = options.authorize(connection.certificate, other)
@@ -225,8 +226,6 @@ def _refused(
             return Removed(text, other.member_id)
         if answer.runs_twice:
             return SecondRun(answer.refusal)
-    if not answer.HasField("certificate_refused"):
-        return HandshakeRefused(UnclassifiedReason(text))
     if answer.certificate_refused:
         return HandshakeRefused(TlsReason(text, me.member_id if answer.certificate_replaced else 0))
     return HandshakeRefused(text)
@@ -248,7 +247,7 @@ def _refusal(hello: pb.Hello, other: Hello, version: int, me: Identity) -> str |
         return (
             f"no common peer protocol version: the listening member supports {OLDEST_VERSION} to"
             f" {NEWEST_VERSION}, the connecting member {hello.oldest_version} to"
-            f" {hello.newest_version}"
+            f" {hello.newest_version}; {SKIP_ADVICE}"
         )
     if other.member_id != NON_MEMBER and other.cluster_id != me.cluster_id:
         return _other_cluster(other.cluster_id, me)

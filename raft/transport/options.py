@@ -13,9 +13,16 @@ from raft.transport.rate_limit import Rate
 from raft.transport.traffic import Timed
 from raft.types import MemberId
 
-OLDEST_VERSION: Final = 1
-NEWEST_VERSION: Final = 1
-"""Versions of the protocol between members. Two members speak the newest that both know."""
+NEWEST_VERSION: Final = 2
+"""The version of the protocol between members. Each release raises it (docs/adr/0016)."""
+
+OLDEST_VERSION: Final = NEWEST_VERSION - 1
+"""That of the previous release. Two members speak the newest version that both know."""
+
+SKIP_ADVICE: Final = (
+    "only consecutive releases of kvshim work together; to skip releases, stop all members, upgrade"
+    " them, and start them again"
+)
 
 FIRST_FORMAT: Final = 1
 """The format version of binaries that announce none."""
@@ -89,7 +96,6 @@ class Hello:
     format_version: int = FIRST_FORMAT
     announcement: Announcement = Announcement()
     run_id: int = 0
-    """0 for binaries that send none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,16 +106,20 @@ class Formats:
 
     newest: int = FIRST_FORMAT
     in_use: Callable[[], int] = lambda: FIRST_FORMAT
+    oldest_of_protocol_1: int = FIRST_FORMAT
+    """Several releases speak protocol 1. One that announces less than this is too old."""
 
-    def refusal(self, announced: int) -> str | None:
+    def refusal(self, announced: int, protocol: int) -> str | None:
         """Why a binary that announced this version is refused; None if it is not."""
         in_use = self.in_use()
-        if announced >= in_use:
-            return None
-        return (
-            f"the cluster version is {in_use}, but one node's binary only supports up to"
-            f" {announced}: upgrade kvshim on that node"
-        )
+        if announced < in_use:
+            return (
+                f"the cluster version is {in_use}, but one node's binary only supports up to"
+                f" {announced}: upgrade kvshim on that node"
+            )
+        if protocol == 1 and announced < self.oldest_of_protocol_1:
+            return f"one node runs a release before 0.8.0: {SKIP_ADVICE}"
+        return None
 
 
 @dataclass(frozen=True, slots=True)

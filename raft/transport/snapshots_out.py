@@ -115,7 +115,6 @@ class _Transfer:
         self._offer = offer
         self._path = path
         self.arrived = 0
-        self._takes_zstd = False
 
     async def run(self, url: str, to: MemberId) -> None:
         """Raises `LogError`, or `OSError` and `ProtocolError` if another attempt may help."""
@@ -134,7 +133,7 @@ class _Transfer:
         options = self._options
         clock = asyncio.get_running_loop().time
         began_at, sent = clock(), 0
-        chunks = _ChunkReader(file, options.snapshot_chunk_bytes, compress=self._takes_zstd)
+        chunks = _ChunkReader(file, options.snapshot_chunk_bytes)
         slow_start = _SlowStart()
         await asyncio.to_thread(file.seek, offset)
         while offset < self._offer.size:
@@ -165,7 +164,6 @@ class _Transfer:
         if progress.offset == self._offer.size:  # the receiver's disk is at work
             connection.reported_at = connection.heard_at
         self.arrived = max(self.arrived, min(progress.offset, self._offer.size))
-        self._takes_zstd = progress.takes_zstd
         return progress.done
 
 
@@ -215,17 +213,16 @@ async def _measure(path: Path) -> tuple[int, bytes]:
 class _ChunkReader:
     """Reads a file as chunks of about `wire_bytes` each. Threads, one at a time."""
 
-    def __init__(self, file: BinaryIO, wire_bytes: int, *, compress: bool) -> None:
+    def __init__(self, file: BinaryIO, wire_bytes: int) -> None:
         self._file = file
         self._wire_bytes = self._size = wire_bytes
-        self._compress = compress
 
     def next(self, offset: int, size_max: int) -> tuple[bytes, int]:
         """The encoded chunk at `offset`, the file's current position, and its size in the file."""
         data = self._file.read(min(self._size, size_max))
         chunk = pb.SnapshotChunk(offset=offset, crc=crc32c(data), data=data)
         self._size = self._wire_bytes
-        if self._compress and (smaller := packed(data)) is not None:
+        if (smaller := packed(data)) is not None:
             chunk.data, chunk.zstd = smaller, True
             self._size = min(self._wire_bytes * len(data) // len(smaller), CHUNK_DATA_BYTES_MAX)
         return chunk.SerializeToString(), len(data)

@@ -131,11 +131,10 @@ def test_advice_says_whether_changes_are_sent_while_full_backups_fail(sender, is
     assert [cause.advice == still_sent for cause in causes_of(reports, {})] == [is_sent] * 2
 
 
-def test_outage_is_told_by_its_advice_only_if_an_older_member_reports_it():
+def test_outage_is_not_told_by_its_advice():
     (outage,) = causes_of([BackupReport(member_id=TWO, sends=True, error="403")], {})
     for cause in (outage, cannot_take_over("two", TWO, "403")):
         assert is_backup_outage(replace(cause, advice="reworded")) == (cause is outage)
-        assert is_backup_outage(replace(cause, stops_backups=None)) == (cause is outage)
 
 
 async def test_new_leader_names_the_member_that_cannot_send_and_waits_for_the_others():

@@ -16,7 +16,6 @@ from kvshim.store.backend.member_file import MEMBER_NAME, MemberNote, write_memb
 from tests.migration.made_up import K3S, installed
 from tests.support.distributions import k3s_files
 from tests.support.messages import says, wording
-from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 
 FIRST_STOP, HOUR = 1000, 3600
 CRASH = ("crashed", 5)
@@ -197,18 +196,3 @@ def test_drop_in_is_written_once_and_only_for_k3s(machine, drop_in):
 def test_command_that_installed_drop_ins_name_exists(monkeypatch):
     monkeypatch.setattr(after_stop, "run", lambda arguments: 7)
     assert main(["after-stop"]) == 7
-
-
-@pytest.mark.long
-def test_command_of_the_drop_in_starts_no_node_after_a_rollback(drop_in, tmp_path):
-    try:
-        old = previous_version(tmp_path, RELEASES["0.7.0"])
-    except NoHistory as error:
-        pytest.skip(str(error))
-    *_, last_line = after_stop.described(SetupFor.K3S)
-    _property, _program, *arguments = last_line.split()
-    command, variables = [*old.program, *arguments], os.environ | old.environment
-
-    done = subprocess.run(command, env=variables, cwd=tmp_path, timeout=60, check=False)
-
-    assert (done.returncode, list(tmp_path.iterdir())) == (2, [])

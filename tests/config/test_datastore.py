@@ -157,7 +157,7 @@ def test_schema_needs_a_database():
 @pytest.mark.parametrize("url", ["postgresql://h", "postgresql://h/d?application_name=a?"])
 def test_address_of_a_move_carries_the_schema(url):
     assert split_schema(with_schema(url, "blue")) == (url, "blue")
-    assert with_schema(url, "kvshim") == url, "members of version 0.2.0 can move"
+    assert with_schema(url, "kvshim") == url
 
 
 def test_accepted_server_must_be_an_id():

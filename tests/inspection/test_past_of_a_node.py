@@ -1,4 +1,4 @@
-"""A real node with backups: its compacted past, the times of its revisions, and 0.2.0."""
+"""A real node with backups: its compacted past, and the times of its revisions."""
 
 import time
 from datetime import datetime
@@ -8,11 +8,9 @@ import pytest
 from kvshim.cluster.upkeep.times_file import TIMES_NAME
 from tests.support.datastore import Datastore, Kind
 from tests.support.messages import says, wording
-from tests.support.previous_versions import RELEASES, NoHistory, made_up_program, previous_version
 from tests.support.waiting import wait_until
-from tests.system.cluster import backup_checks
-from tests.system.cluster.backup_checks import SECONDS_MAX, restored_keys
-from tests.system.cluster.clients import client, put
+from tests.system.cluster.backup_checks import SECONDS_MAX
+from tests.system.cluster.clients import client
 
 
 def changes(done):
@@ -50,35 +48,3 @@ def test_history_reaches_through_a_compaction_into_the_backups(tmp_path, kvshim)
     assert any("--backups" in note for note in stopped.json["kept"]["notes"])
     assert changes(kvshim("history", "/k", here, f"--backups={place}", "-o", "json")) == every
     assert changes(kvshim("history", "/k", f"--from={place}", "-o", "json")) == every
-
-
-@pytest.mark.nightly(part="clusters")
-def test_release_0_2_0_takes_over_a_node_with_times_and_indexes(tmp_path, kvshim):
-    try:
-        release = previous_version(tmp_path, RELEASES["0.2.0"])
-    except NoHistory as reason:
-        pytest.skip(str(reason))
-    old = ("env", *(f"{name}={value}" for name, value in release.environment.items()))
-    old += release.program
-    (place := tmp_path / "place").mkdir()
-    new = made_up_program(release.format_version)  # as while a member of 0.2.0 is left
-
-    with Datastore(Kind.KVSHIM, tmp_path / "node", [f"--backup-to={place}"], program=new) as node:
-        here = f"--data-dir={node.data_dir}"
-        wait_until(lambda: list(place.glob("*/*/copies/*.proved")), SECONDS_MAX, node.tail)
-        put(node.target, b"/new")
-        assert kvshim("backup", "now", here).code == 0
-        wait_until((node.data_dir / TIMES_NAME).exists, SECONDS_MAX, node.tail)
-        node.stop()
-        (index,) = place.glob("*/*/index/*")
-
-        node.program = old
-        node.start()
-        put(node.target, b"/old")
-        backup_checks.kvshim("backup", "now", here, program=old)
-
-    assert list(place.glob("*/*/index/*")) == [index]
-    assert "WRONG" not in backup_checks.kvshim("backup", "verify", place, "--all", program=old)
-    assert restored_keys(place, program=old) == {b"/new", b"/old"}
-    found = kvshim("history", "--prefix", "/", f"--from={place}", "-o", "json")
-    assert changes(found) == [(2, "created"), (3, "created")]

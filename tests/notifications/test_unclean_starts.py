@@ -16,7 +16,6 @@ from kvshim.notifications.unclean_starts import UncleanStarts, counted_run
 from kvshim.store.backend.member_file import MemberNote, read_member, write_member
 from tests.support.datastore import Datastore, Kind
 from tests.support.postgres import find_programs
-from tests.support.previous_versions import RELEASES, previous_version
 from tests.support.verdicts import wait_for_verdict
 from tests.support.waiting import wait_until
 
@@ -100,19 +99,3 @@ def test_node_that_is_killed_before_it_serves_sends_once(receiver, tmp_path):
         assert done.returncode == -signal.SIGKILL, done.stderr
         sent.append(len(receiver.of("problem")))
     assert sent == [0, 0, 1, 1]
-
-
-@pytest.mark.long
-@nightly
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
-def test_release_starts_on_the_count_and_its_clean_stop_ends_it(tmp_path, release):
-    old = previous_version(tmp_path, RELEASES[release])
-    with Datastore(Kind.KVSHIM, tmp_path) as node:
-        crash(node, 3)
-        wait_for_verdict(node.data_dir, 0, "unclean-starts")
-        node.program = ["env", *map("=".join, old.environment.items()), *old.program]
-        crash(node, 1)
-        node.program = ()
-        node.restart()
-        wait_for_verdict(node.data_dir, 0)
-    assert LogEvent.FOREIGN_FILES not in node.log.read_text()

@@ -8,8 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from pglog.wire import INDEX
-from pglog.wire import MISSING as MISSING_CALL
 from raft.interface import Index, LogError, MemberId, NoLeader, SnapshotMeta
 from tests.pglog.conftest import Start
 from tests.pglog.members import Ledger, Member
@@ -241,16 +239,6 @@ async def test_front_end_with_a_lost_entry_announces_it_if_the_writer_does_not_k
     assert back.ledger.set_aside == [["a", "lost"]]
     await two.put("c")
     assert await back.read() == ["a", "b", MISSING, "c"]
-
-
-async def test_writer_announces_a_loss_that_an_older_front_end_reports(start: Start, url: str):
-    one = await start(url)
-    await one.put("a")
-    term = INDEX.pack(one.ledger.place[1])
-    for command in ("b", "c"):
-        await one.log.handlers[MISSING_CALL](term)
-        await one.put(command)
-    assert await one.read() == ["a", MISSING, "b", "c"]
 
 
 async def test_read_detects_a_shorter_log(start: Start, postgres: Postgres, url: str):

@@ -7,6 +7,7 @@ import pytest
 
 from conformance.real_cluster.blocks import MARKED, block
 from kvshim import __version__
+from raft.transport.options import NEWEST_VERSION, OLDEST_VERSION
 from tests.support.datastore import REPOSITORY
 from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES
 
@@ -21,6 +22,12 @@ def test_changelog_has_this_version_and_then_every_release():
     headings = re.findall(r"(?m)^## (.*)", (REPOSITORY / "CHANGELOG.md").read_text())
     assert headings[0] in (f"{__version__}, not released yet", __version__)
     assert headings[1:] == list(reversed(RELEASES))
+
+
+def test_each_release_raises_the_peer_protocol_and_speaks_the_previous_one():
+    versions = list(dict.fromkeys([*RELEASES, __version__]))
+    protocol = len(versions) - versions.index("0.8.0")  # the last release of protocol 1
+    assert (protocol - 1, protocol) == (OLDEST_VERSION, NEWEST_VERSION)
 
 
 def test_changelog_gives_each_release_its_date_and_commit():

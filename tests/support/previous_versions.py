@@ -17,7 +17,10 @@ GIT_SECONDS_MAX = 60
 START = "import sys; from kvshim.cli.main import main; sys.exit(main())"
 SHOW_VERSION = """
 import importlib, sys
-from kvshim import version
+try:
+    from kvshim import version  # up to 0.8.0
+except ImportError:
+    from kvshim.base import version
 print(*(importlib.import_module(package).__file__ for package in sys.argv[1:]))
 print(getattr(version, "FORMAT_VERSION", 1))
 """
@@ -39,7 +42,7 @@ RELEASES = {
     "0.7.0": "6ba268da548b2fe08eafe998f0b2771f8b2444ac",
     "0.8.0": "e69ec85869da7d8bc36061d70020e8a0fdc2e0d0",
 }
-"""Each can be upgraded to every later version, a member at a time."""
+"""The data of each opens in every later version."""
 PREVIOUS_RELEASE = list(RELEASES)[-1]
 """Upgrades in tests start from this version, and rollbacks in the manual return to it."""
 PACKAGES = ("kvshim", "pglog", "raft")

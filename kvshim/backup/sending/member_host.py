@@ -240,5 +240,5 @@ class MemberHost:
     async def _hash_of(self, member: int, revision: int) -> HashReply | None:
         try:
             return await self._peers.calls.ask(member, BACKUP_HASH, HashRequest(revision))
-        except Exception:  # a network error or an older version: skip this member
+        except Exception:  # a network error or a refusal: skip this member
             return HashReply(refused="no answer")

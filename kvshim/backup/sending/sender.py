@@ -204,7 +204,7 @@ class BackupSender:
         )
         try:
             answer = await host.ask_leader(request)
-        except Exception:  # a network error, or a leader on an older version
+        except Exception:  # a network error, or no leader
             has_no_leader = self._clock.now() > self._answered_at + NO_LEADER_SECONDS
             self._set_sending(sends=self.sends or has_no_leader)
             return
@@ -320,7 +320,7 @@ class BackupSender:
         self._opening_since = min(self._opening_since, self._clock.now())
         if self._clock.now() >= self._opening_since + OPEN_SECONDS:
             error = f"{self._destination.shown} is still being opened: check its server"
-            with suppress(Exception):  # a network error, or a leader on an older version
+            with suppress(Exception):  # a network error, or no leader
                 await self._host.ask_leader(AssignmentRequest(replace(self.report(), error=error)))
 
     def _set_sending(self, *, sends: bool) -> None:

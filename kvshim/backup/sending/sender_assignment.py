@@ -29,7 +29,7 @@ GATHER_SECONDS: Final = 1.5
 
 @dataclass(frozen=True, slots=True)
 class AssignmentRequest:
-    """What a member with --backup-to sends to the leader. 0.2.0 sends only the report."""
+    """What a member with --backup-to sends to the leader."""
 
     report: BackupReport
     first_index: int = 0
@@ -40,9 +40,9 @@ class AssignmentRequest:
     stamp_ms: int = 0
     """The newest running time that the member has seen on a full backup."""
     mount_point: str = ""
-    """`DataDisk.mount_point`. Empty for an object store, and before 0.5.0."""
+    """`DataDisk.mount_point`. Empty for an object store."""
     allows_pacing: bool = False
-    """`BackupPacing.is_allowed`. A member before 0.6.0 would not tell of its repairs."""
+    """`BackupPacing.is_allowed`."""
 
     def lacks_mount_of(self, other: AssignmentRequest) -> bool:
         """Is this member's folder a bare mount point, where the other has a disk or a share?
@@ -70,7 +70,7 @@ class AssignmentRequest:
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """The leader's answer. A leader on 0.2.0 sends only `may_send`."""
+    """The leader's answer."""
 
     may_send: Annotated[bool, Key("turn")]
     position: Position | None = None

@@ -64,7 +64,7 @@ class FoundHistory:
     dismissal: str = ""
     """The marker that would dismiss it; empty without a `position`."""
     newest: Mark | None = None
-    """Its latest recorded activity. The child process of an earlier release omits it."""
+    """Its latest recorded activity."""
     ahead_ms: int | None = None
     """For how long it has run since its first entry after `SurveyJob.log_end`, if it has one."""
 

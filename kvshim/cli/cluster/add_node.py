@@ -71,10 +71,6 @@ def run(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
         raise CommandUsageError("--replace needs a member, and cannot be used with --renew")
     request = AddNodeRequest(renew, address, replace or "")
     answer = node_at(data_dir_to_change(data_dir)).call(ADD_NODE, request)
-    if replace and " --replace=" not in answer.command:
-        raise KvshimError(
-            "the running node is too old for --replace: restart it with this version of kvshim"
-        )
     is_service = (
         service_settings.is_installed() and data_dir.resolve() == service_data_dir().resolve()
     )

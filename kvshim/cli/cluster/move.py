@@ -21,9 +21,6 @@ from kvshim.store.backend.member_file import read_member
 
 MOVE_SECONDS_MAX: Final = 3600.0
 
-_UNREADABLE: Final = "the address of the database cannot be read"
-"""How version 0.2.0 refuses an address with a schema."""
-
 
 @click_command("move")
 @click.option(
@@ -62,12 +59,7 @@ def run(url: str, schema: str, data_dir: Path) -> None:
     address = with_schema(url, schema)
     try:
         node_at(data_dir_to_change(data_dir), MOVE_SECONDS_MAX).call(MOVE, MoveRequest(address))
-    except AdminError as error:
-        if address != url and _UNREADABLE in str(error):
-            raise AdminError(
-                f"{error}; if that member runs version 0.2.0, upgrade it: it does not support"
-                " --datastore-schema"
-            ) from None
+    except AdminError:
         # The node may have become a front end before it could answer.
         note = read_member(data_dir)
         if note is None or not note.log_move.is_done or note.log_move.address != address:

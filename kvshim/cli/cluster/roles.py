@@ -5,7 +5,6 @@ from pathlib import Path
 import click
 
 from kvshim.admin.calls import ROLES, RolesRequest
-from kvshim.base.errors import KvshimError
 from kvshim.cli.admin_options import (
     click_command,
     data_dir_option,
@@ -42,8 +41,6 @@ def run(voters: int | None, standbys: int | None, tie_breaker: str | None, data_
     if found.tie_breaker or tie_breaker:
         say(f"tie-breaker: {'backups (experimental)' if found.tie_breaker else 'none'}")
     if request.tie_breaker:
-        if found.tie_breaker is None:
-            raise KvshimError("the running node is too old for a tie-breaker: restart it")
         say(
             "Both nodes vote, and either may fail."
             if found.has_two_voters

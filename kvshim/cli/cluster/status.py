@@ -13,7 +13,7 @@ from typing import Any, Final, NoReturn
 import click
 
 from kvshim.admin.calls import STATUS, StatusRequest
-from kvshim.admin.status import NOT_DIAGNOSED, NodeStatus, Status
+from kvshim.admin.status import NodeStatus, Status
 from kvshim.advice.detection import own_pod
 from kvshim.base.json_values import to_json
 from kvshim.base.text import utc
@@ -169,14 +169,7 @@ def _open_source(
 
 def ask_node(data_dir: Path, *, reuses_check: bool = False) -> NodeStatus:
     """The local node's status, with a diagnosis. Raises `AdminError`."""
-    found = node_at(data_dir, STATUS_SECONDS_MAX).call(STATUS, StatusRequest(reuses_check or None))
-    if found.health is not NOT_DIAGNOSED:
-        return found
-    # The node runs an older version, which does not diagnose the cluster.
-    from kvshim.cluster.operator.status_values import with_diagnosis
-
-    has_leader = bool(found.view.leader_id)
-    return with_diagnosis(found, reads=has_leader, writes=has_leader)
+    return node_at(data_dir, STATUS_SECONDS_MAX).call(STATUS, StatusRequest(reuses_check or None))
 
 
 def _watch(

@@ -9,7 +9,6 @@ from kvshim.admin.calls import (
     BACKUP_DISMISS,
     BACKUP_NOW,
     BACKUP_PRUNE,
-    BACKUP_SETTINGS,
     BackupNowRequest,
     Empty,
     PruneRequest,
@@ -112,8 +111,6 @@ def _verify(
 def _now(pin: str | None, data_dir: Path) -> int:
     """Make a full backup on the local node, and verify it. Exits with 1 unless it is verified."""
     pin, node = check_pin(pin), node_at(data_dir_to_read(data_dir), NODE_SECONDS_MAX)
-    if pin and node.call(BACKUP_SETTINGS, Empty()).cluster_id is None:
-        raise CommandUsageError("the running node is too old to pin backups: upgrade it first")
     with waiting_for_node():
         done = node.call(BACKUP_NOW, BackupNowRequest(pin))
     say(f"Sent a full backup of revision {done.revision} to {done.url}.")

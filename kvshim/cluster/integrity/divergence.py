@@ -167,7 +167,7 @@ class Divergence:
     async def _step(self) -> None:
         is_unknown = UNKNOWN_MEMBER in self._corruption_handler.corrupt_members()
         if is_unknown and not self._has_seen_unknown:
-            self._store_doubted.set()  # a leader of 0.4.0 raises it without asking for checks
+            self._store_doubted.set()  # the leader may not have reached this member
         self._has_seen_unknown = is_unknown
         if not is_unknown:
             self._has_raised_unknown = False

@@ -22,7 +22,7 @@ class PolledJob[T]:
         then.
 
         `attempt` is the caller's id for all calls that wait for one result. All attempts that asked
-        while the job ran get its result, and no later one does. Version 0.1 sends no id.
+        while the job ran get its result, and no later one does.
         """
         if self._task is None or (self._task.done() and attempt not in self._attempts):
             self._task, self._attempts = asyncio.create_task(work()), set()

@@ -131,7 +131,7 @@ class StoreSearch[Copy](ABC):
                 self._disputes_log = True
                 self._reasons[member] = "it does not lead, and is ahead of this member's log"
             elif not index:
-                self._reasons[member] = "it does not lead, and has no data or runs an older version"
+                self._reasons[member] = "it does not lead, and has no data"
             elif index < compacted:
                 self._reasons[member] = "it lags behind the start of this member's log"
             else:
@@ -157,13 +157,8 @@ class StoreSearch[Copy](ABC):
     # -- for subclasses
 
     async def _compare(self, member: int, committed: int, last: int) -> int:
-        """A member's applied index, by `compare_logs`; 0 if its version cannot tell."""
-        try:
-            return await compare_logs(self._calls, member, self._log_path, committed, last)
-        except CallRefused as refusal:
-            if refusal.code != "unknown-method":
-                raise
-            return 0
+        """A member's applied index, by `compare_logs`."""
+        return await compare_logs(self._calls, member, self._log_path, committed, last)
 
     def _require_whole_log(self) -> None:
         """Raise `OtherHistory` if a member has entries that this log lacks.

@@ -99,12 +99,8 @@ class StoreSurvey:
         """
         answers = await self._ask_for_hashes(members)
         store = self._context.store
-        if any(each.index is None for each in answers.values()):
-            return store.revision  # before 0.5.0, a member waits for a revision that it lacks
         revisions = [
-            each.revision
-            for each in answers.values()
-            if each.revision and each.index and each.index <= store.applied_index
+            each.revision for each in answers.values() if each.index <= store.applied_index
         ]
         return max([int(store.revision), *revisions])
 
@@ -126,16 +122,11 @@ class StoreSurvey:
         return await _from_each(members, partial(self._ask, TABLES_HASH, self._own_tables, index))
 
     async def check(self, members: AbstractSet[int]) -> frozenset[int]:
-        """Have each store checked. Returns the members that pass, or whose version has no check."""
+        """Have each store checked. Returns the members that pass."""
         attempt = secrets.token_hex(8)
 
         async def ask(member: int) -> CheckReply | None:
-            try:
-                return await self._ask(CHECK_STORE, self.own_check.poll, attempt, member)
-            except CallRefused as refusal:
-                if refusal.code != "unknown-method":
-                    raise
-                return CheckReply(passed=True)
+            return await self._ask(CHECK_STORE, self.own_check.poll, attempt, member)
 
         answers = await _from_each(members, lambda member: _poll(ask, member))
         return frozenset(member for member, reply in answers.items() if reply.passed)

@@ -350,8 +350,6 @@ class Admission:
 
     def _check_identity(self, token: Token, statement: JoinStatement, id_of_key: int) -> None:
         """Refuse a certificate for any member except the one whose data the node has."""
-        if not statement.HasField("joiner_id"):
-            return
         own_id = statement.joiner_id or id_of_key
         if token.renews and own_id != token.renews:
             raise AdmissionRefused(

@@ -17,7 +17,6 @@ from kvshim.base.errors import (
 from kvshim.base.types import LeaseID
 from kvshim.cluster.leases.lessor import Lessor, NotPrimary
 from kvshim.cluster.membership.member_calls import (
-    LEASE_KEEPALIVE,
     LEASE_TTL,
     LEASES_KEEPALIVE,
     MemberCalls,
@@ -26,14 +25,9 @@ from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.cluster.reads.reader import Reader
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.member_pb2 import RenewLeasesAnswer, RenewLeasesRequest
-from raft.transport.options import CallRefused
-from raft.types import LogError
 
 RETRY_SECONDS = 0.05
 """The pause between attempts to reach a leader, as in etcd."""
-
-SINGLE_CALLS_MAX = 48
-"""Concurrent renewals sent to a leader of version 0.2, which serves 64 calls per member."""
 
 
 class LeasePrimacy:
@@ -103,7 +97,6 @@ class LeaseCalls:
         self._leadership = leadership
         self._calls = calls
         self._timeout_seconds = timeout_seconds
-        self._leader_is_old = False
         self._attempts: set[asyncio.Timeout] = set()
         if leadership is not None:
             leadership.on_change(self._on_leader_change)
@@ -111,8 +104,7 @@ class LeaseCalls:
     async def keep_alive(self, leases: Sequence[LeaseID]) -> Sequence[int]:
         """Renew leases with one confirmation; returns their TTLs in seconds, 0 if a lease is gone.
 
-        Under a leader of version 0.2 it renews and returns only the first ones, at least one. After
-        the request timeout it raises `ClusterHasNoLeader` or `RequestTimedOut`.
+        After the request timeout it raises `ClusterHasNoLeader` or `RequestTimedOut`.
         """
         return await self._at_leader(
             lambda: self._renew_locally(leases), lambda calls: self._renew_at_leader(calls, leases)
@@ -131,13 +123,6 @@ class LeaseCalls:
         except NotPrimary:
             raise ClusterHasNoLeader from None
         return RenewLeasesAnswer(ttls=ttls)
-
-    async def handle_keepalive(
-        self, request: rpc_pb2.LeaseKeepAliveRequest
-    ) -> rpc_pb2.LeaseKeepAliveResponse:
-        """Answer `LEASE_KEEPALIVE`, likewise."""
-        answer = await self.handle_keepalives(RenewLeasesRequest(leases=[request.ID]))
-        return rpc_pb2.LeaseKeepAliveResponse(ID=request.ID, TTL=answer.ttls[0])
 
     async def handle_ttl(
         self, request: rpc_pb2.LeaseTimeToLiveRequest
@@ -164,17 +149,8 @@ class LeaseCalls:
     async def _renew_at_leader(
         self, calls: MemberCalls, leases: Sequence[LeaseID]
     ) -> Sequence[int]:
-        if not self._leader_is_old:
-            request = RenewLeasesRequest(leases=leases)
-            try:
-                return (
-                    await calls.ask_leader(LEASES_KEEPALIVE, request, self._timeout_seconds)
-                ).ttls
-            except CallRefused as refusal:
-                if refusal.code != "unknown-method":
-                    raise
-                self._leader_is_old = True
-        return await _renew_singly(calls, leases[:SINGLE_CALLS_MAX])
+        request = RenewLeasesRequest(leases=leases)
+        return (await calls.ask_leader(LEASES_KEEPALIVE, request, self._timeout_seconds)).ttls
 
     async def _ttl_at_leader(self, calls: MemberCalls, lease: LeaseID) -> tuple[int, int]:
         request = rpc_pb2.LeaseTimeToLiveRequest(ID=lease)
@@ -226,26 +202,5 @@ class LeaseCalls:
                 self._attempts.discard(attempt)
 
     def _on_leader_change(self) -> None:
-        self._leader_is_old = False
         while self._attempts:
             self._attempts.pop().reschedule(0)
-
-
-async def _renew_singly(calls: MemberCalls, leases: Sequence[LeaseID]) -> list[int]:
-    """Make a call for each lease, all at once; returns the TTLs up to the first that failed."""
-
-    async def renew(lease: LeaseID) -> int | None:
-        request = rpc_pb2.LeaseKeepAliveRequest(ID=lease)
-        try:
-            return max(0, (await calls.ask_leader(LEASE_KEEPALIVE, request)).TTL)
-        except OSError, CallRefused, LogError, ClusterHasNoLeader:
-            return None
-
-    ttls = []
-    for ttl in await asyncio.gather(*map(renew, leases)):
-        if ttl is None:
-            break
-        ttls.append(ttl)
-    if not ttls:
-        raise ClusterHasNoLeader
-    return ttls

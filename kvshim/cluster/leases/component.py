@@ -6,7 +6,7 @@ Event loop.
 from kvshim.cluster.leases.calls import LeaseCalls, LeasePrimacy
 from kvshim.cluster.leases.lessor import Lessor
 from kvshim.cluster.membership.context import MemberContext
-from kvshim.cluster.membership.member_calls import LEASE_KEEPALIVE, LEASE_TTL, LEASES_KEEPALIVE
+from kvshim.cluster.membership.member_calls import LEASE_TTL, LEASES_KEEPALIVE
 from kvshim.cluster.membership.peers import Peers
 
 
@@ -28,7 +28,6 @@ class Leases:
         self.calls = LeaseCalls(
             lessor, context.reader, context.leadership, peers.calls, timeout_seconds
         )
-        peers.calls.answer(LEASE_KEEPALIVE, self.calls.handle_keepalive)
         peers.calls.answer(LEASES_KEEPALIVE, self.calls.handle_keepalives)
         peers.calls.answer(LEASE_TTL, self.calls.handle_ttl)
 

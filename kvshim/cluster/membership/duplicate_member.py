@@ -128,6 +128,6 @@ class DuplicateMember:
         )
 
     async def _notify(self, member_id: int, second: str) -> None:
-        """Notify the process that keeps running. Older versions do not support the call."""
+        """Notify the process that keeps running."""
         with suppress(OSError, CallRefused, LogError):
             await self._notify_member(member_id, second)

@@ -1,6 +1,6 @@
 """The requests and replies with which members compare and repair their stores.
 
-They travel as JSON (`kvshim.base.json_values`), and older members read and write the same keys.
+They travel as JSON (`kvshim.base.json_values`), and the previous release uses the same keys.
 """
 
 from collections.abc import Sequence
@@ -18,9 +18,9 @@ class StoreHashes:
     """(number, hash) of each segment of the log, as it was applied."""
     compactions: Sequence[Sequence[int]] = ()
     """(hash, previous compact revision, revision) of each compaction."""
-    revision: Annotated[int | None, OMIT_NONE] = None
-    index: Annotated[int | None, OMIT_NONE] = None
-    """A log entry at which the member has that revision, or a later one. Both since 0.5.0."""
+    revision: int = 0
+    index: int = 0
+    """A log entry at which the member has that revision, or a later one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,7 @@ class HashRequest:
 
     revision: int
     index: Annotated[int | None, OMIT_NONE] = None
-    """A log entry at which some member has that revision, or a later one. Since 0.5.0."""
+    """A log entry at which some member has that revision, or a later one."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """Calls between members: one typed table of them, and the class that makes and answers them.
 
 `raft.transport` carries a call as a name and bytes, and its answer as bytes or a refusal. A name
-and its formats never change, because members of an older version make the same calls; a call with
+and its formats never change, because the previous release makes the same calls; a call with
 another meaning gets another name. The log in PostgreSQL has calls of its own (`pglog.wire`).
 Event loop.
 """
@@ -197,7 +197,7 @@ class LogEndReply:
     has_fork: bool = False
     """It has recorded a fork, and follows no leader."""
     runner: str = ""
-    """A `Runner`. Versions before 0.6.0 send only `is_service`."""
+    """A `Runner`. If the caller does not know it, `is_service` decides."""
     pod: str = ""
     """NAMESPACE/NAME, in the Helm chart."""
 
@@ -214,7 +214,7 @@ LOG_END: Final = MemberCall(
 """For finding the newest data. The caller may have lost its identity (docs/adr/0044)."""
 
 HAS_FORK: Final = MemberCall("has-fork", TEXT, NOTHING)
-"""The caller has recorded a fork. The text is its advice, if it has any. Unknown to 0.4.0."""
+"""The caller has recorded a fork. The text is its advice, if it has any."""
 
 FOLLOW: Final = MemberCall(
     "follow", _protobuf(member_pb2.FollowRequest), _protobuf(member_pb2.FollowAnswer)
@@ -250,7 +250,7 @@ class OtherRunReply:
 OTHER_RUN: Final = MemberCall(
     "other-run", _report(OtherRunRequest), _report(OtherRunReply), Callers.ANYBODY
 )
-"""The caller may not use its identity (docs/adr/0056). Unknown to 0.5.0."""
+"""The caller may not use its identity (docs/adr/0056)."""
 
 ACCEPTS_NEWER: Final = MemberCall("accepts-newer", TEXT, NUMBER)
 """1 if the called member serves beside this recovered cluster, otherwise 0. Unknown to 0.8.0."""
@@ -264,7 +264,7 @@ DISK_TIMES: Final = MemberCall("disk-times", NOTHING, _protobuf(member_pb2.DiskT
 LINK_FAULTS: Final = MemberCall("link-faults", NOTHING, JSON)
 """The `LinkFault` of each faulty link from the called member, by the receiver's id in hex.
 
-Since 0.8.0 it also has the keys `DOWN` and `STEADY` of `operator.link_causes`."""
+It also has the keys `DOWN` and `STEADY` of `operator.link_causes`."""
 
 CLOCK: Final = MemberCall("clock", NOTHING, NUMBER)
 """The wall clock of the called member, in Unix seconds."""
@@ -290,7 +290,7 @@ JOIN: Final = MemberCall(
 AUTO_JOIN: Final = MemberCall(
     "auto-join", _protobuf(member_pb2.Member), _protobuf(member_pb2.Members)
 )
-"""An empty node asks the leader to add it, under the id with which it calls. Unknown to 0.5.0."""
+"""An empty node asks the leader to add it, under the id with which it calls."""
 
 RENEW: Final = MemberCall(
     "renew", _protobuf(join_pb2.RenewRequest), _protobuf(join_pb2.RenewAnswer)
@@ -312,19 +312,12 @@ SETUP: Final = MemberCall("setup", _report(SetupRequest), _report(SetupReply), C
 
 # -- leases, whose time only the leader tracks
 
-LEASE_KEEPALIVE: Final = MemberCall(
-    "lease-keepalive",
-    _protobuf(etcd.LeaseKeepAliveRequest),
-    _protobuf(etcd.LeaseKeepAliveResponse),
-)
-"""Renew a lease, for members of version 0.2 and older. The TTL of one that does not exist is 0."""
-
 LEASES_KEEPALIVE: Final = MemberCall(
     "leases-keepalive",
     _protobuf(member_pb2.RenewLeasesRequest),
     _protobuf(member_pb2.RenewLeasesAnswer),
 )
-"""Renew many leases, with one confirmation of the leader."""
+"""Renew many leases, with one confirmation of the leader. The TTL of one that is gone is 0."""
 
 LEASE_TTL: Final = MemberCall(
     "lease-ttl",
@@ -367,7 +360,7 @@ APPLIED_ENTRIES: Final = MemberCall("applied-entries", NUMBER, _report(AppliedEn
 INTACT_VERSIONS: Final = MemberCall(
     "intact-versions", _report(VersionsRequest), _report(VersionsPart)
 )
-"""Answered also from a damaged store. Unknown to 0.5.0."""
+"""Answered also from a damaged store."""
 
 DISCARD_CACHE: Final = MemberCall("discard-cache", TEXT, NOTHING)
 """A front end rebuilds its store, for this reason."""
@@ -383,7 +376,7 @@ PARTNER_STOPS: Final = MemberCall("tie-breaker/stops", NOTHING, NOTHING)
 COMPARE_BALLOTS: Final = MemberCall(
     "tie-breaker/ballots", _report(BallotsRequest), _report(BallotsReply)
 )
-"""An outdated member stops serving if the caller has won. Unknown to 0.4.0."""
+"""An outdated member stops serving if the caller has won."""
 
 # -- backups
 

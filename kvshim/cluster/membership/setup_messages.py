@@ -25,4 +25,4 @@ class SetupReply:
     certificate: str = ""
     """DER, in hexadecimal."""
     changes: Sequence[str] = field(default=(), repr=False)
-    """Those of its `SettingsVersion`; none from 0.7.0."""
+    """Those of its `SettingsVersion`; none if it has no `settings.version`."""

@@ -60,8 +60,7 @@ class VoterReport:
     """True if it has won all open ballots."""
     renewal_failure: str = ""
     """On the leader: why it cannot open a new ballot."""
-    has_ca_key: bool | None = None
-    """None from 0.4.0."""
+    has_ca_key: bool = False
 
     @property
     def can_continue_alone(self) -> bool:

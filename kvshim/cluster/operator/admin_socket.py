@@ -35,8 +35,6 @@ from raft.paths import exists
 
 SOCKET_NAME: Final = "admin.sock"
 
-NOT_BEGUN: Final = "the cluster has not begun"
-"""How the sentence of `NotBegun` starts. Versions up to 0.4.0 send and read only that."""
 NOT_BEGUN_CODE: Final = "not-begun"
 
 REQUEST_BYTES_MAX: Final = 64 << 10
@@ -330,7 +328,6 @@ def _result(line: bytes) -> JsonObject:
 
 
 def _refusal_of(error: str | KvshimError | RequestError) -> JsonObject:
-    """Commands before 0.6.0 read only `error`, so that includes the steps."""
     if isinstance(error, KvshimError) and error.steps:
         return {"error": str(error), "finding": error.finding, "steps": lines(error.steps)}
     return {"error": str(error)}
@@ -338,8 +335,7 @@ def _refusal_of(error: str | KvshimError | RequestError) -> JsonObject:
 
 def _error(answer: JsonObject) -> AdminError:
     message = str(answer["error"])
-    is_waiting = answer.get("code") == NOT_BEGUN_CODE or message.startswith(NOT_BEGUN)
-    kind = NotBegun if is_waiting else AdminError
+    kind = NotBegun if answer.get("code") == NOT_BEGUN_CODE else AdminError
     steps = [Step(str(line)) for line in answer.get("steps", ())]
     return kind(str(answer.get("finding", message))).with_advice(steps)
 

@@ -19,7 +19,6 @@ LOSS_SECONDS_MAX: Final = 10.0
 FULL_BACKUP: Final = "the full backup"
 """A report's error begins with this only if the member has no failure to send changes."""
 
-_TAKE_OVER_ADVICE_OF_0_4: Final = "fix this before the member that sends them stops"
 _ALSO_CONTAINS: Final = "the backup destination also contains backups of"
 
 
@@ -90,9 +89,7 @@ def is_backup_outage(cause: Cause) -> bool:
     """Does the cause say that writes are not backed up? `cannot_take_over` only shares a code."""
     if cause.code != StatusCode.BACKUP_FAILING:
         return cause.code == StatusCode.BACKUP_BEHIND
-    if cause.stops_backups is None:  # an older member sends only text
-        return cause.advice != _TAKE_OVER_ADVICE_OF_0_4
-    return cause.stops_backups
+    return bool(cause.stops_backups)
 
 
 def without_guess(causes: Sequence[Cause]) -> Sequence[Cause]:

@@ -49,7 +49,7 @@ class MemberFacts:
     is_apart: bool = False
     """True if a cause says that its data is of another history."""
     tls: TlsVerdict | None = None
-    """What `failure` means; None if an older member gave only that text."""
+    """What `failure` means; None without one."""
     is_first_node: bool = False
     """True if the others joined it by tokens, so that its flags may begin another cluster."""
     new_peer_url: str = ""

@@ -26,7 +26,7 @@ CHECK_SECONDS: Final = 5.0
 ADVICE_CHARACTERS_MAX: Final = 16_000
 
 _SEPARATOR: Final = "; \n"
-"""Between steps, in the call and in `member.json`. 0.5.0 sends and shows a single line."""
+"""Between steps, in the call and in `member.json`. 0.5.0 stored a single line."""
 
 
 class ForkedMembers:

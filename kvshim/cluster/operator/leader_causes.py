@@ -33,7 +33,7 @@ def last_resort(steps: Sequence[Step], member_id: int) -> Cause:
 def recovery_steps(facts: ClusterFacts, reported: Iterable[Cause]) -> Sequence[Step]:
     """How to continue without the quorum: the result of a comparison, or how to get one.
 
-    Another member's result is already text, and up to 0.5.0 its commands ask nothing.
+    Another member's result is already text, so its commands cannot be placed on a machine.
     """
     results = {c.member_id: c for c in reported if c.code == StatusCode.LAST_RESORT}
     if own := results.get(facts.observer_id):

@@ -63,7 +63,7 @@ def follower_causes(
 ) -> Iterator[Cause]:
     """The links that are down between voters which the leader reaches, unless a fault says why.
 
-    Every member keeps dialling all others. One that does not answer, or is older, proves nothing.
+    Every member keeps dialling all others. One that does not answer proves nothing.
     """
     steady = [m for m in voters if f"{m:x}" in answers.get(leader_id, {}).get(STEADY, ())]
     named: set[frozenset[int]] = set()

@@ -131,7 +131,6 @@ class _Probe:
 
     @property
     def reads(self) -> bool:
-        """Version 0.1 does not report whether it can read and write."""
         return self.reads_here or (self.leaders is not None and self.leaders.reads is not False)
 
     @property

@@ -1,7 +1,4 @@
-"""Adds the diagnosis to the values of `kvshim status`. Pure.
-
-A value that an older version does not send counts as unknown.
-"""
+"""Adds the diagnosis to the values of `kvshim status`. Pure."""
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace

@@ -74,7 +74,7 @@ class ClusterSurvey:
         return {m.id: name_or_id(m.name, m.id) for m in self._context.registry.members}
 
     async def disks(self) -> Sequence[DiskFacts]:
-        """The disks of the members that hold a log; version 0.2 does not report its own."""
+        """The disks of the members that hold a log."""
         if self._context.config.datastore_endpoint:
             return ()
         asked = self._peers.reached() & {m.id for m in self._context.registry.holders}
@@ -92,14 +92,14 @@ class ClusterSurvey:
         ]
 
     async def clocks(self) -> list[Cause]:
-        """What is wrong with the clocks; version 0.3 does not report its own."""
+        """What is wrong with the clocks."""
         asked = self._peers.reached() | {self._peers.leader_id()}
         clocks = [ClockFacts(*each) for each in await self._gather(asked, CLOCK, _clock)]
         # Only clocks that look right may blame the CA.
         return list(clock_causes(clocks)) or self._ca_causes()
 
     async def links(self) -> list[Cause]:
-        """The faults of links, which only their ends notice; version 0.3 reports none."""
+        """The faults of links, which only their ends notice."""
         transport = self._peers.transport
         asked = transport.status().keys() & transport.link_times.members()
         registry = self._context.registry

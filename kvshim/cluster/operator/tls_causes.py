@@ -7,11 +7,8 @@ from typing import Final
 from kvshim.admin.status import Cause, TlsVerdict
 from kvshim.admin.status_codes import StatusCode
 from kvshim.cluster.operator.cluster_facts import MemberFacts
-from raft.transport.failures import TlsReason, UnclassifiedReason
+from raft.transport.failures import TlsReason
 
-# The wording of versions up to 0.4.0. A connection that just ends is the network's.
-_TLS: Final = re.compile(r"\bcertificate\b|TLS failed: (?!.*EOF)")
-_REPLACED: Final = re.compile(r"certificate of member ([0-9a-f]+) .* replaced by a later one")
 # OpenSSL's wording.
 _OTHER_CA: Final = re.compile(
     r"self.signed certificate in|unable to get local issuer|certificate signature failure"
@@ -22,9 +19,7 @@ def tls_verdict(failure: str) -> TlsVerdict | None:
     """`MemberStatus.tls` for a failure that this member's transport has reported."""
     if isinstance(failure, TlsReason):
         return TlsVerdict(failed=True, replaced_member_id=failure.replaced_member)
-    if not failure or isinstance(failure, UnclassifiedReason):
-        return None
-    return TlsVerdict(failed=False)
+    return TlsVerdict(failed=False) if failure else None
 
 
 def has_other_ca(member: MemberFacts) -> bool:
@@ -36,8 +31,7 @@ def tls_causes(members: Iterable[MemberFacts]) -> Iterator[Cause]:
     """A cause for each member that is unreachable for such a reason."""
     for member in members:
         reason = member.failure.partition(": ")[2]
-        tls = member.tls or _verdict_of_older_member(reason)
-        if not tls.failed:
+        if (tls := member.tls) is None or not tls.failed:
             continue
         advice = "check the clocks and the peer certificates of both machines"
         if tls.replaced_member_id:
@@ -57,9 +51,3 @@ def tls_causes(members: Iterable[MemberFacts]) -> Iterator[Cause]:
                 f"shows another cluster, see docs/backups.md#two-histories; otherwise {advice}"
             )
         yield StatusCode.PEER_TLS.cause(text, advice, member.id)
-
-
-def _verdict_of_older_member(reason: str) -> TlsVerdict:
-    if replaced := _REPLACED.search(reason):
-        return TlsVerdict(failed=True, replaced_member_id=int(replaced[1], 16))
-    return TlsVerdict(failed=bool(_TLS.search(reason)))

@@ -36,7 +36,7 @@ class PairState:
         """The voter that has yet to fetch it, and so could not replace a lost partner."""
         if not any(report.has_ca_key for report in self.reports):
             return None
-        return next((report for report in self.reports if report.has_ca_key is False), None)
+        return next((report for report in self.reports if not report.has_ca_key), None)
 
     @property
     def is_split(self) -> bool:

@@ -257,9 +257,7 @@ class LogMove(Mover):
                 else:
                     await self._peers.calls.ask(member, call, payload, ASK_SECONDS)
             except CallRefused as refusal:
-                old = refusal.code == "unknown-method"
-                reason = "its version of kvshim is too old: upgrade it" if old else str(refusal)
-                raise KvshimError(f"member {name}: {reason}") from None
+                raise KvshimError(f"member {name}: {refusal}") from None
             except OSError, LogError:
                 reason = "unreachable; start it, or remove it from the cluster"
                 raise KvshimError(f"member {name}: {reason}") from None

@@ -29,8 +29,6 @@ def no_leader(peers: PeerAnswers, config: Config) -> KvshimError:
     if peers.was_added_by_hand and not own_machine(config.data_dir).pod:
         text = "this node was added by hand, so start it once with --initial-cluster-state=existing"
         steps.insert(1, Step(text))
-    elif not all(info.HasField("leader_id") for info in running.values()):
-        steps.insert(1, Step("upgrade the members that are older than 0.6.0"))
     elif any(info.leader_id for info in running.values()):
         steps.insert(1, Step("list the leader's URL in --initial-cluster, and make it reachable"))
     return _waits("no member of --initial-cluster is a leader that can add it", peers, steps)

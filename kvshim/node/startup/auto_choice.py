@@ -93,7 +93,7 @@ class PeerAnswers:
 
 def _leadership(info: ClusterInfo) -> str:
     if not info.HasField("leader_id"):
-        return "is older than 0.6.0 or uses join tokens"
+        return "uses join tokens"
     if info.leader_id == info.member_id:
         return "leads it"
     leader = next((m for m in info.members.members if m.id == info.leader_id), None)

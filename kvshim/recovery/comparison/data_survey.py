@@ -202,7 +202,7 @@ def _shared_names(local: LocalData) -> set[str]:
 
 
 def _may_vote(answer: MemberAnswer) -> bool:
-    if answer.log is None:  # 0.3.0 does not say
+    if answer.log is None:
         return True
     return not answer.log.awaits_refill and not answer.log.has_fork
 

@@ -48,7 +48,7 @@ class MemberAnswer:
     info: ClusterInfo | None = None
     """This is None if the process gave no answer."""
     log: LogEndReply | None = None
-    """This is None also if the member runs 0.3.0."""
+    """This is None also if only the second call has failed."""
     sign: Sign | None = None
     is_empty: bool = False
     """A node without data has answered. The member's own disk still counts as silent."""

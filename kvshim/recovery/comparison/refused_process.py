@@ -146,7 +146,7 @@ async def _compare(
     is_other = member_id == local.member_id
     title = f"the other process (at {url})" if is_other else f"member {answer.name}"
     index, reply = 0, OtherRunReply()
-    with suppress(OSError, CallRefused, LogError):  # 0.5.0 does not know the call
+    with suppress(OSError, CallRefused, LogError):
         request = OtherRunRequest(local.member_id)
         reply = await ask_address(calls, url, OTHER_RUN, request, CALL_SECONDS)
         if log is not None and path is not None and local.end is not None:

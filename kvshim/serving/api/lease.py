@@ -98,14 +98,10 @@ class LeaseService:
             del reading  # its error's traceback holds this frame, which would be a cycle
 
     async def _renew(self, call: BidiCall, leases: Sequence[LeaseID]) -> None:
-        while leases:
-            # Created before the renewal: no client sees a lease alive at the revision that ended
-            # it.
-            header = self._headers.encode_present()
-            ttls = await self._calls.keep_alive(leases)
-            for lease, ttl in zip(leases, ttls, strict=False):
-                await call.send(renewal_response(header, lease, ttl))
-            leases = leases[len(ttls) :]
+        # Created before the renewal: no client sees a lease alive at the revision that ended it.
+        header = self._headers.encode_present()
+        for lease, ttl in zip(leases, await self._calls.keep_alive(leases), strict=True):
+            await call.send(renewal_response(header, lease, ttl))
 
     async def time_to_live(self, request: rpc_pb2.LeaseTimeToLiveRequest, _call: Call) -> Reply:
         """Seconds left, -1 for an unknown lease, and the attached keys if asked for."""

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import ClusterHasNoLeader, KvshimError
-from kvshim.cluster.operator.admin_socket import NOT_BEGUN, NOT_BEGUN_CODE, SOCKET_NAME, AdminServer
+from kvshim.cluster.operator.admin_socket import NOT_BEGUN_CODE, SOCKET_NAME, AdminServer
 from kvshim.config import Config
 from kvshim.logs import Logger
 from kvshim.metrics.registry import Metrics
@@ -48,7 +48,7 @@ def admin_socket(
 
     def refusal() -> str:
         waited_for = "; ".join(f"{member}: {reason}" for member, reason in missing().items())
-        return f"{NOT_BEGUN}; this member is {_REASON}: {waited_for}"
+        return f"the cluster has not begun; this member is {_REASON}: {waited_for}"
 
     return refusing_socket(directory, refusal, logger, code=NOT_BEGUN_CODE)
 

@@ -50,7 +50,6 @@ from kvshim.store.apply.response_budget import RESPONSE_BYTES_MAX
 from kvshim.store.apply.rolling_hash import RollingHash
 from kvshim.store.apply.short_commands import keys_of, sharing_commands, short_commands
 from kvshim.store.apply.states import ApplyState
-from kvshim.store.backend.copying import keep_compaction_cursor
 from kvshim.store.mvcc.events import Event
 from kvshim.store.mvcc.store import Store, read_store_state
 from raft.interface import (
@@ -380,11 +379,10 @@ class ApplyMachine:
 
     def copy(self, path: Path) -> SnapshotMeta:
         """Write the store as of one moment to a new file. Any thread; raises `LogError`."""
-        if self._hooks.is_damaged():  # a receiver of 0.4.0 would not notice
+        if self._hooks.is_damaged():
             raise LogError("this member's store is damaged, and is not copied until it is repaired")
         try:
             index, term, members = self._store.copy(path, membership_of)
-            keep_compaction_cursor(path, self._store.backend.options)
             if self._checks_copies:
                 self._check_copy(path)
         except ScanCancelled as cancelled:

@@ -26,7 +26,6 @@ from kvshim.store.backend.page_check import (
     check_pages_behind,
     is_large,
 )
-from kvshim.store.backend.schema import RESUME_AT_CURSOR
 from kvshim.store.backend.session import Session, carry_on, open_writer, storage_error
 from raft.paths import exists
 
@@ -116,20 +115,6 @@ def _new_file(path: Path) -> Iterator[None]:
     except BaseException:
         remove_database(path)
         raise
-
-
-def keep_compaction_cursor(path: Path, options: BackendOptions) -> None:
-    """Keep a member on 0.3.0 from beginning a copy's unfinished compaction again (docs/adr/0047).
-
-    Raises `StorageError`; then the file is gone.
-    """
-    try:
-        with closing(apsw.Connection(str(path), apsw.SQLITE_OPEN_READWRITE, options.vfs)) as db:
-            db.pragma("synchronous", "OFF")
-            db.execute(RESUME_AT_CURSOR).fetchall()
-    except apsw.Error as error:
-        remove_database(path)
-        raise storage_error(error) from error
 
 
 def _open_copy(path: Path, vfs: str | None) -> apsw.Connection:

@@ -76,8 +76,8 @@ CREATE_TABLES: Final = (
     "CREATE TABLE meta (name TEXT NOT NULL PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID",
     # The table has one row, so that the first statement of a snapshot reads all of it. compacted:
     # the last revision whose physical compaction has finished. Versions that one with an id below
-    # compact_cursor replaced may be gone. 0.3.0 resumes there if compact_target is above compacted,
-    # and otherwise begins again (docs/adr/0047).
+    # compact_cursor replaced may be gone. compact_target is above compacted only in a store that
+    # a release before 0.9.0 wrote or copied (docs/adr/0047).
     """CREATE TABLE state (
         one INTEGER PRIMARY KEY CHECK (one = 1),
         revision INTEGER NOT NULL,
@@ -113,9 +113,6 @@ WRITE_STATE: Final = """UPDATE state SET revision = ?, compact_revision = ?,
 
 WRITE_COMPACTION: Final = """UPDATE state
     SET compacted = ?1, compact_target = ?1, compact_cursor = ?2"""
-
-RESUME_AT_CURSOR: Final = """UPDATE state SET compact_target = compact_cursor >> 24
-    WHERE compact_target = compacted AND compact_cursor > (compacted + 1) << 24"""
 
 ALL_LEASES: Final = "SELECT id, ttl, remaining_ttl FROM leases ORDER BY id"
 ONE_LEASE: Final = "SELECT id, ttl, remaining_ttl FROM leases WHERE id = ?"

@@ -205,7 +205,7 @@ async def test_hour_that_is_set_on_another_member_is_kept(large):
     assert await large.live(2) == "F F"
 
 
-async def test_backups_stay_hourly_beside_an_older_member(large):
+async def test_backups_stay_hourly_beside_a_member_that_objects(large):
     report = replace(large.member.sender.report(), member_id=2, sends=False)
     large.member.assignment.ask(sender_assignment.AssignmentRequest(report))
     assert await large.live(2) == "F F"

@@ -119,15 +119,15 @@ async def test_comparisons_are_paced_by_all_their_tries_but_run_daily(
 
 
 @pytest.mark.virtual_time
-async def test_older_member_keeps_its_vote_but_a_silent_one_does_not(tmp_path) -> None:
+async def test_only_a_member_that_passes_the_check_keeps_its_vote(tmp_path) -> None:
     async def ask(member: int, *_: object) -> CheckReply:
         if member > 3:
-            raise CallRefused("unknown-method", "") if member == 4 else TimeoutError
+            raise CallRefused("failed", "") if member == 4 else TimeoutError
         return CheckReply(passed=member == 2)
 
     peers = Mock(reached=lambda: {2, 3, 4, 5}, calls=Mock(ask=ask))
     survey = StoreSurvey(Mock(data_dir=tmp_path), peers, Mock(), Mock())
-    assert await survey.check({2, 3, 4, 5, 6}) == {2, 4}
+    assert await survey.check({2, 3, 4, 5, 6}) == {2}
 
 
 @pytest.mark.virtual_time
@@ -217,9 +217,8 @@ async def test_stores_that_lack_a_revision_agree_only_if_they_are_equal(tmp_path
     [
         ([(5, 9), (6, 9)], 6),
         ([(5, 9), (6, 10)], 5),
-        ([(None, None), (6, 9)], 5),
     ],
-    ids=["diverged", "further in the log", "beside 0.4.0"],
+    ids=["diverged", "further in the log"],
 )
 async def test_compared_revision_is_one_that_nobody_waits_for(tmp_path, others, compared) -> None:
     context = Mock(data_dir=tmp_path, store=Mock(revision=5, applied_index=9))

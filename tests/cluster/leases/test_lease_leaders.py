@@ -12,8 +12,8 @@ from kvshim.cluster.leases import lessor as lessor_module
 from kvshim.cluster.leases.lessor import EXPIRIES_PER_SECOND_MAX, NotPrimary
 from kvshim.cluster.leases.proposals import LeaseProposals
 from kvshim.cluster.proposals.proposer import Proposer
-from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
+from kvshim.pb.kvshim.member_pb2 import RenewLeasesRequest
 from kvshim.store.apply.outcome import LeaseCheckpointed, LeaseGranted
 from kvshim.store.mvcc.records import LeaseRecord
 from tests.cluster.leases.world import HOUR, A, B, Member, World, leader
@@ -225,14 +225,14 @@ async def test_lease_call_waits_until_a_new_lease_is_known():
     # Given a lease that the store has, and of which the event loop has not heard
     member = await leader()
     member.log.commit_index = member.store.applied_index = 6
-    request = rpc_pb2.LeaseKeepAliveRequest(ID=1)
-    renewal = asyncio.create_task(member.calls.handle_keepalive(request))
+    request = RenewLeasesRequest(leases=[A])
+    renewal = asyncio.create_task(member.calls.handle_keepalives(request))
     await settle(20)
     # When it hears of it
     member.world.lessor.observe([LeaseGranted(A, 10)])
     member.reader.advance(6)
     # Then the lease is renewed, and not reported as gone
-    assert (await asyncio.wait_for(renewal, 2)).TTL == 10
+    assert (await asyncio.wait_for(renewal, 2)).ttls == [10]
 
 
 async def test_follower_calls_the_leader_for_leases():
@@ -280,7 +280,7 @@ async def test_deposed_leader_renews_no_lease():
     # Given a leader that does not know yet that another one was elected
     old = await leader(LeaseRecord(A, 10))
     old.log.answers_held = asyncio.Event()
-    renewal = asyncio.create_task(old.calls.handle_keepalive(rpc_pb2.LeaseKeepAliveRequest(ID=1)))
+    renewal = asyncio.create_task(old.calls.handle_keepalives(RenewLeasesRequest(leases=[A])))
     await settle()
     # When it learns of the election while its read index is confirmed
     old.log.lead(OTHER)

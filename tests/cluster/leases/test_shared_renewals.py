@@ -9,7 +9,6 @@ import pytest
 
 from kvshim.base.errors import RequestTooLarge
 from kvshim.base.types import LeaseID
-from kvshim.cluster.leases.calls import SINGLE_CALLS_MAX
 from kvshim.cluster.leases.lessor import CHECKPOINT_LEASES_MAX
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.api.lease import LeaseService
@@ -127,20 +126,6 @@ async def test_renewals_of_old_leases_share_commands(streams: int):
     assert len(member.world.checkpoints) == len(MANY) / CHECKPOINT_LEASES_MAX
     member.world.lessor.promote(0)
     assert min(member.world.lessor.time_to_live(lease)[0] for lease in MANY) == HOUR
-
-
-async def test_renewals_at_an_old_leader_overlap_and_keep_their_order():
-    follower = follower_of(await leader(*(LeaseRecord(lease, 10 + lease) for lease in MANY)))
-    follower.leader_is_old = True
-    assert len(await follower.calls.keep_alive(MANY)) == SINGLE_CALLS_MAX
-    stream = Stream(follower, [*MANY[:200], None])
-    await stream.served
-    assert stream.answers == [(lease, 10 + lease) for lease in MANY[:200]]
-    assert follower.forwarded.count("leases-keepalive") == 1
-    # The next leader may be newer.
-    follower.leader_is_old = False
-    follower.log.lead(3)
-    assert len(await follower.calls.keep_alive(MANY)) == len(MANY)
 
 
 @pytest.mark.virtual_time

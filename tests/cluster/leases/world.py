@@ -11,12 +11,11 @@ from kvshim.base.types import LeaseID
 from kvshim.cluster.leases.calls import LeaseCalls, LeasePrimacy
 from kvshim.cluster.leases.clock import LeaseClock
 from kvshim.cluster.leases.lessor import Lessor
-from kvshim.cluster.membership.member_calls import LEASE_KEEPALIVE, LEASES_KEEPALIVE, MemberCall
+from kvshim.cluster.membership.member_calls import LEASES_KEEPALIVE, MemberCall
 from kvshim.cluster.reads.reader import Reader
 from kvshim.store.apply.outcome import LeaseCheckpointed, LeaseRevoked
 from kvshim.store.mvcc.records import LeaseRecord
 from kvshim.store.mvcc.store import Store as RealStore
-from raft.transport.options import CallRefused
 from tests.support.fake_log import ME, Log, Store, settle
 
 A, B = LeaseID(1), LeaseID(2)
@@ -75,7 +74,6 @@ class Member:
         )
         self.primacy = LeasePrimacy(self.world.lessor, self.reader, self.log.leadership)
         self.leader: LeaseCalls | None = None
-        self.leader_is_old = False
         self.forwarded: list[str] = []
         self.calls = LeaseCalls(
             self.world.lessor,
@@ -93,11 +91,7 @@ class Member:
         if self.leader is None:
             raise OSError("connection refused")
         if call is LEASES_KEEPALIVE:
-            if self.leader_is_old:
-                raise CallRefused("unknown-method", "there is no such method")
             return await self.leader.handle_keepalives(request)
-        if call is LEASE_KEEPALIVE:
-            return await self.leader.handle_keepalive(request)
         return await self.leader.handle_ttl(request)
 
 

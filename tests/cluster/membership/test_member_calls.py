@@ -24,7 +24,7 @@ from kvshim.cluster.membership.member_calls import (
     CONTENT_HASH,
     DISCARD_CACHE,
     HASHES,
-    LEASE_KEEPALIVE,
+    LEASE_TTL,
     LOG_MOVE_BEGIN,
     REPAIR,
     SEND_STORE,
@@ -74,7 +74,7 @@ def calls_on(wire: Wire, leader: int = LEADER) -> MemberCalls:
     ("call", "request_", "payload"),
     [
         (CLUSTER_INFO, ClusterInfoRequest(), b""),
-        (LEASE_KEEPALIVE, rpc_pb2.LeaseKeepAliveRequest(ID=1), b"\x08\x01"),
+        (LEASE_TTL, rpc_pb2.LeaseTimeToLiveRequest(ID=1), b"\x08\x01"),
         (HASHES, Empty(), b"{}"),
         (COMPARE, CompareRequest(0xA1, "x"), b'{"member": "a1", "attempt": "x"}'),
         (CONTENT_HASH, HashRequest(7), b'{"revision": 7}'),
@@ -85,7 +85,7 @@ def calls_on(wire: Wire, leader: int = LEADER) -> MemberCalls:
     ],
     ids=lambda value: value.name if isinstance(value, MemberCall) else "",
 )
-def test_a_request_has_the_bytes_that_older_members_read(
+def test_a_request_has_the_bytes_that_the_previous_release_reads(
     call: MemberCall[Any, Any], request_: object, payload: bytes
 ) -> None:
     assert call.request.encode(request_) == payload
@@ -98,8 +98,8 @@ def test_a_request_has_the_bytes_that_older_members_read(
         (HASHES, None, b"{}"),
         (
             HASHES,
-            StoreHashes(((1, 2),), ((3, 4, 5),)),
-            b'{"segments": [[1, 2]], "compactions": [[3, 4, 5]]}',
+            StoreHashes(((1, 2),), ((3, 4, 5),), 6, 7),
+            b'{"segments": [[1, 2]], "compactions": [[3, 4, 5]], "revision": 6, "index": 7}',
         ),
         (CONTENT_HASH, None, b"{}"),
         (CONTENT_HASH, HashReply(0, -1), b'{"hash": 0, "compact": -1}'),
@@ -121,7 +121,7 @@ def test_a_request_has_the_bytes_that_older_members_read(
     ],
     ids=lambda value: value.name if isinstance(value, MemberCall) else "",
 )
-def test_a_reply_has_the_bytes_that_older_members_read(call, reply, payload):
+def test_a_reply_has_the_bytes_that_the_previous_release_reads(call, reply, payload):
     assert call.reply.encode(reply) == payload
     assert call.reply.decode(payload) == reply
 

@@ -16,7 +16,6 @@ from kvshim.base.advice import Step, lines
 from kvshim.base.errors import ClusterHasNoLeader, KvshimError
 from kvshim.cluster.operator.abstract_socket import AbstractSocket
 from kvshim.cluster.operator.admin_socket import (
-    NOT_BEGUN,
     NOT_BEGUN_CODE,
     REQUEST_BYTES_MAX,
     AdminClient,
@@ -99,11 +98,10 @@ def call(path, name, arguments=None):
     ("text", "code", "expected"),
     [
         ("reworded", NOT_BEGUN_CODE, NotBegun),
-        (f"{NOT_BEGUN}; as from 0.4.0", "", NotBegun),
         ("another refusal", "", AdminError),
     ],
 )
-async def test_waiting_member_is_known_by_its_code_or_its_old_text(tmp_path, text, code, expected):
+async def test_waiting_member_is_known_by_its_code(tmp_path, text, code, expected):
     path, log = tmp_path / "admin.sock", make_logger(Lines(), [], 10)
     server = AdminServer(path, (), log, lambda: text, refusal_code=code)
     await server.start()

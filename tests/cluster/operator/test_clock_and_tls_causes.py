@@ -4,11 +4,12 @@ import ssl
 
 import pytest
 
+from kvshim.admin.status import TlsVerdict
 from kvshim.cluster.operator.clock_causes import ClockFacts, clock_causes
 from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts
 from kvshim.cluster.operator.diagnosis import diagnose
 from kvshim.cluster.operator.tls_causes import tls_causes, tls_verdict
-from raft.transport.failures import TlsReason, UnclassifiedReason, describe, with_url
+from raft.transport.failures import TlsReason, describe, with_url
 
 NOW = 1_800_000_000
 EXPIRED = "TLS failed: SSLV3_ALERT_CERTIFICATE_EXPIRED"
@@ -33,7 +34,12 @@ def causes(*reasons):
     """Of three voters, each unreachable for its reason, if it has one."""
     members = [
         MemberFacts(
-            n, f"m{n}", votes=True, reached=not why, failure=f"https://certificate:1: {why}"
+            n,
+            f"m{n}",
+            votes=True,
+            reached=not why,
+            failure=f"https://certificate:1: {why}",
+            tls=TlsVerdict(failed=why == EXPIRED),
         )
         for n, why in enumerate(reasons, 1)
     ]
@@ -67,12 +73,6 @@ def test_class_of_a_reason_decides_and_not_its_text():
     assert not advice_for("cannot resolve certificate.example to an address")
     assert "--renew" not in advice_for(TlsReason("reworded"))[0]
     assert "--renew ab`" in advice_for(TlsReason("reworded", 0xAB))[0]
-
-
-def test_refusal_by_an_older_member_is_judged_by_its_text():
-    old = "the certificate of member ab is not valid at noon, and was replaced by a later one"
-    assert "--renew ab`" in advice_for(UnclassifiedReason(old))[0]
-    assert not advice_for(UnclassifiedReason("not yet"))
 
 
 @pytest.mark.parametrize(("received", "is_tls"), [(b"", False), (b"HTTP/1.1 400 Bad\r\n", True)])

@@ -299,18 +299,6 @@ async def test_status_without_contact_to_the_leader_asks_another_voter() -> None
     assert await node.status.obstacle(proposes=True) is not None
 
 
-async def test_status_accepts_the_view_of_an_older_program() -> None:
-    other = FakeMember()
-    other.log.lead(ME)
-    view = await other.view_for_others("")
-    for key in ("alarms", "reported", "quota_bytes", "disk_free_bytes", "disk_bytes", "revision"):
-        del view[key]
-    node = FakeMember()
-    node.log.lead(OTHER)
-    node.views[OTHER] = view
-    assert (await node.found()).codes == []
-
-
 async def test_status_without_data_takes_the_leaders_view() -> None:
     leader = FakeMember()
     leader.log.lead(ME)

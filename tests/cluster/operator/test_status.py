@@ -1,4 +1,4 @@
-"""`kvshim status`: certificates, backups, and a node that runs an older program."""
+"""`kvshim status`: certificates, backups, and the exit codes."""
 
 import asyncio
 import json
@@ -90,7 +90,7 @@ def member(number: int, name: str, *, reached: bool, leads: bool = False) -> dic
     }
 
 
-OLDER: dict[str, Any] = {
+ANSWER: dict[str, Any] = {
     "cluster_id": "c1",
     "member_id": "1",
     "leader_id": "1",
@@ -119,16 +119,16 @@ OLDER: dict[str, Any] = {
     "last_backup": None,
     "warnings": [],
 }
-"""The answer of an older program, which does not send a diagnosis."""
+"""The required values of a node's answer, before the diagnosis."""
 
 
 @pytest.mark.parametrize(
     ("leader_id", "code", "expected"), [("1", 5, "WARNING: "), ("", 3, "CRITICAL")]
 )
-async def test_status_command_diagnoses_the_answer_of_an_older_program(
+async def test_status_command_exits_by_the_diagnosis(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], leader_id: str, code: int, expected: str
 ) -> None:
-    async with await node_that_answers(tmp_path, {**OLDER, "leader_id": leader_id}):
+    async with await node_that_answers(tmp_path, {**ANSWER, "leader_id": leader_id}):
         here = ("--data-dir", str(tmp_path))
         assert await asyncio.to_thread(main, ["status", "--check", *here]) == code
         assert capsys.readouterr().out.startswith(expected)
@@ -139,16 +139,20 @@ async def test_status_command_diagnoses_the_answer_of_an_older_program(
 async def test_status_json_invents_no_values_and_ignores_unknown_ones(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async with await node_that_answers(tmp_path, {**OLDER, "of_a_newer_node": 1}):
+    async with await node_that_answers(tmp_path, {**ANSWER, "of_a_newer_node": 1}):
         arguments = ["status", "-o", "json", "--data-dir", str(tmp_path)]
         assert await asyncio.to_thread(main, arguments) == 0
     found = json.loads(capsys.readouterr().out)
-    unchanged = OLDER.keys() - {"quorum", "members"}
-    assert {key: found[key] for key in unchanged} == {key: OLDER[key] for key in unchanged}
+    unchanged = ANSWER.keys() - {"quorum", "members"}
+    assert {key: found[key] for key in unchanged} == {key: ANSWER[key] for key in unchanged}
     assert not found.keys() & {"revision", "quota_bytes", "alarms", "backups", "backup_configured"}
 
 
 async def node_that_answers(data_dir: Path, result: dict[str, Any]) -> asyncio.Server:
+    status = from_json(NodeStatus, result)
+    has_leader = bool(status.view.leader_id)
+    result = result | to_json(with_diagnosis(status, reads=has_leader, writes=has_leader))
+
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         assert json.loads(await reader.readline()) == {"call": "status", "arguments": {}}
         writer.write(json.dumps({"result": result}).encode() + b"\n")
@@ -161,7 +165,7 @@ def test_alarm_values_give_unnamed_alarms_by_number() -> None:
     alarms = [to_json(each) for each in alarm_values([(1, rpc_pb2.CORRUPT), (1, 7)])]
     assert alarms == [{"member_id": "1", "alarm": "CORRUPT"}, {"member_id": "1", "alarm": "7"}]
     found = with_diagnosis(
-        from_json(NodeStatus, {**OLDER, "alarms": alarms}), reads=True, writes=True
+        from_json(NodeStatus, {**ANSWER, "alarms": alarms}), reads=True, writes=True
     )
     texts = [cause.text for cause in found.health.causes]
     assert any("CORRUPT" in text for text in texts)
@@ -170,7 +174,7 @@ def test_alarm_values_give_unnamed_alarms_by_number() -> None:
 
 @pytest.mark.parametrize("reports", [[], [{"url": "/backups", "sends": True}]])
 def test_status_without_a_quorum_calls_the_backups_unknown(reports: list[object]) -> None:
-    values = {**OLDER, "leader_id": "", "backups": reports, "backup_configured": True}
+    values = {**ANSWER, "leader_id": "", "backups": reports, "backup_configured": True}
     assert says(details(from_json(NodeStatus, values))[-1], wording("status.restore_point_unknown"))
     others_may_have_them = {**values, "backups": [], "backup_configured": False}
     assert BACKUP_ADVICE not in details(from_json(NodeStatus, others_may_have_them))
@@ -184,7 +188,7 @@ def test_status_without_a_quorum_calls_the_backups_unknown(reports: list[object]
 def test_status_says_that_local_backups_are_lost_with_their_machine(
     url: str, sent_ms: int, *, is_local: bool
 ) -> None:
-    values = {**OLDER, "backups": [{"url": url, "sends": True, "sent_ms": sent_ms}]}
+    values = {**ANSWER, "backups": [{"url": url, "sends": True, "sent_ms": sent_ms}]}
     line = details(from_json(NodeStatus, values))[-1]
     assert says(line, wording("status.backups_local")) is is_local
 
@@ -197,7 +201,7 @@ def test_local_backups_of_all_members_are_one_line_with_the_oldest_times() -> No
     ]
 
     def lines(reports: list[dict[str, Any]], *, shows_all: bool = False) -> list[str]:
-        shown = details(from_json(NodeStatus, {**OLDER, "backups": reports}), shows_all=shows_all)
+        shown = details(from_json(NodeStatus, {**ANSWER, "backups": reports}), shows_all=shows_all)
         return [line for line in shown if says(line, wording("status.backups_local"))]
 
     assert lines(backups) == [lines(backups[:1])[0].replace(" a)", " a, b, c)")]
@@ -207,7 +211,7 @@ def test_local_backups_of_all_members_are_one_line_with_the_oldest_times() -> No
 @pytest.mark.parametrize(("count", "writes"), [(1, True), (1, False), (3, True)])
 def test_only_setup_words_the_verdict_of_a_single_voter_differently(count, writes) -> None:
     members = [member(n + 1, f"m{n}", reached=True, leads=not n) for n in range(count)]
-    found = from_json(NodeStatus, {**OLDER, "members": members})
+    found = from_json(NodeStatus, {**ANSWER, "members": members})
     found = with_diagnosis(found, reads=True, writes=writes)
     if (count, writes) == (1, True):
         assert setup_line(found) == wording("status.setup_one_voter")
@@ -218,7 +222,7 @@ def test_only_setup_words_the_verdict_of_a_single_voter_differently(count, write
 
 async def test_advice_names_members_of_one_name_by_their_ids(tmp_path, capsys):
     members = [member(n, "pi", reached=n != 0xABC, leads=n == 1) for n in (1, 2, 0xABC)]
-    async with await node_that_answers(tmp_path, {**OLDER, "members": members}):
+    async with await node_that_answers(tmp_path, {**ANSWER, "members": members}):
         await asyncio.to_thread(main, ["status", "--data-dir", str(tmp_path)])
     assert says(capsys.readouterr().out, wording("diagnosis.bring_back", members="abc"))
 
@@ -230,7 +234,7 @@ async def test_advice_names_members_of_one_name_by_their_ids(tmp_path, capsys):
 def test_backup_advice_names_install_service_only_for_the_service(
     flags, service_dir, advice, *, tmp_path, monkeypatch, capsys
 ):
-    found = from_json(NodeStatus, {**OLDER, "backup_configured": False})
+    found = from_json(NodeStatus, {**ANSWER, "backup_configured": False})
     answers = [with_diagnosis(found, reads=True, writes=True)]
     # The second refresh ends the program, as Ctrl-C does.
     monkeypatch.setattr(

@@ -10,9 +10,7 @@ from tests.node.front_ends.conftest import FrontEnd, is_written
 from tests.node.front_ends.moving import finished, is_front_end, move
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
-from tests.support.messages import says, wording
 from tests.support.postgres import Postgres
-from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 from tests.support.process import http_get
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
@@ -63,17 +61,3 @@ def test_moved_member_keeps_its_schema(postgres: Postgres, tmp_path: Path):
         assert EtcdClient(member.target).range(b"k").count == 1
     assert postgres.sql("select epoch > 0 from blue.log") == "t"
     assert postgres.sql("select to_regnamespace('kvshim') is null") == "t"
-
-
-@pytest.mark.nightly(part="databases")
-def test_member_of_0_2_0_refuses_to_move_to_a_schema(postgres: Postgres, tmp_path: Path):
-    try:
-        old = previous_version(tmp_path, RELEASES["0.2.0"])
-    except NoHistory as missing:
-        pytest.skip(str(missing))
-    program = ["env", *map("=".join, old.environment.items()), *old.program]
-    with Datastore(Kind.KVSHIM, tmp_path / "old", program=program) as member:
-        said = finished(move(member, postgres.url(), "--datastore-schema=blue"), code=1)
-        assert says(said, wording("datastore_url.schema_on_old_member"))
-        EtcdClient(member.target).put(b"k", b"v")
-    assert postgres.sql("select count(*) from pg_tables where tablename = 'log'") == "0"

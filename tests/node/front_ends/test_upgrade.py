@@ -11,7 +11,7 @@ from tests.node.front_ends.conftest import FrontEnd
 from tests.support.databases import NO_POSTGRES
 from tests.support.datastore import Kind
 from tests.support.postgres import find_programs
-from tests.support.previous_versions import RELEASES, NoHistory, previous_version
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, NoHistory, previous_version
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import Traffic
 from tests.system.released.contents import Client, state_of
@@ -57,7 +57,7 @@ def upgrade(end: FrontEnd) -> None:
 
 
 @pytest.mark.nightly(part="databases")
-@pytest.mark.parametrize("release", list(RELEASES)[1:])  # the first had no front ends
+@pytest.mark.parametrize("release", [PREVIOUS_RELEASE])
 def test_mixed_front_ends_serve_the_released_database(
     release: str, released: tuple[str, ...], tmp_path: Path, seed: int
 ) -> None:

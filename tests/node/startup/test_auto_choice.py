@@ -63,7 +63,6 @@ ADDED = Founder("a", 9, A.urls)
         (empty(B), running(D, [D], leader_id=4), wording("auto.stale_name")),
         (empty(B), running(C, leader_id=0), wording("auto.no_leader")),
         (empty(B), running(C, [C, D], leader_id=4), wording("auto.list_leader")),
-        (running(B, leader_id=3), running(C), wording("auto.upgrade")),
         (
             empty(B),
             running(C, [C, ADDED], unnamed=ADDED, leader_id=0),

@@ -10,6 +10,7 @@ from raft.core.messages import AppendRequest, Heartbeat
 from raft.pb import peer_pb2 as pb
 from raft.transport import CallRefused, Formats, Founding, Timed
 from raft.transport.frames import FrameKind, frame
+from raft.transport.options import NEWEST_VERSION, OLDEST_VERSION
 from raft.types import LogError, MemberId
 from tests.raft.transport.members import CLUSTER, Wire, answering, append, heartbeat, host, hosts
 from tests.support.messages import pattern, says, wording
@@ -371,20 +372,8 @@ async def test_members_announce_their_format_version(tmp_path: Path):
 async def test_a_program_without_an_announced_format_has_the_first(
     tmp_path: Path, in_use: int, refused: bool
 ):
-    hello = pb.Hello(
-        oldest_version=1,
-        newest_version=1,
-        cluster_id=CLUSTER,
-        member_id=1,
-        target_id=2,
-        purpose=pb.Hello.URGENT,
-    )
     async with hosts(await host(2, tmp_path, formats=formats(2, in_use))) as (two,):
-        reader, writer = await asyncio.open_connection("127.0.0.1", two.port)
-        writer.write(frame(FrameKind.HELLO, hello.SerializeToString()))
-        size, _ = struct.unpack(">IB", await reader.readexactly(5))
-        answer = pb.HelloAnswer.FromString(await reader.readexactly(size))
-        writer.close()
+        answer = await answer_to(two.port, OLDEST_VERSION, NEWEST_VERSION, format_version=0)
     assert bool(answer.refusal) == refused
     assert answer.format_version == 2
 
@@ -402,6 +391,47 @@ async def test_an_outdated_program_is_refused_when_it_dials(tmp_path: Path):
             CallRefused, match=pattern(wording("peer.version_too_old", announced="1…"))
         ):
             await one.transport.call(two.url, "cluster-info", b"", 5.0)
+
+
+async def answer_to(port: int, oldest: int, newest: int, format_version: int = 1) -> pb.HelloAnswer:
+    hello = pb.Hello(oldest_version=oldest, newest_version=newest, format_version=format_version)
+    hello.cluster_id, hello.member_id, hello.purpose = CLUSTER, 1, pb.Hello.URGENT
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    writer.write(frame(FrameKind.HELLO, hello.SerializeToString()))
+    size, _ = struct.unpack(">IB", await reader.readexactly(5))
+    answer = pb.HelloAnswer.FromString(await reader.readexactly(size))
+    writer.close()
+    return answer
+
+
+@pytest.mark.parametrize("ahead", [-1, 0, 1])
+async def test_consecutive_releases_speak_the_protocol_of_the_older_one(tmp_path: Path, ahead: int):
+    theirs = NEWEST_VERSION + ahead
+    async with hosts(await host(2, tmp_path)) as (two,):
+        answer = await answer_to(two.port, theirs - 1, theirs)
+    assert (answer.refusal, answer.version) == ("", min(theirs, NEWEST_VERSION))
+
+
+@pytest.mark.parametrize("ahead", [-2, 2])
+async def test_peer_without_a_common_protocol_is_told_how_to_skip_releases(
+    tmp_path: Path, ahead: int
+):
+    theirs = NEWEST_VERSION + ahead
+    async with hosts(await host(2, tmp_path)) as (two,):
+        answer = await answer_to(two.port, max(0, theirs - 1), theirs)
+    assert says(answer.refusal, wording("peer.no_common_protocol", its_newest=theirs))
+    assert says(answer.refusal, wording("peer.skip_releases"))
+
+
+@pytest.mark.parametrize(("announced", "refused"), [(9, True), (10, False)])
+async def test_old_format_tells_an_early_release_of_protocol_1(
+    tmp_path: Path, announced: int, refused: bool
+):
+    async with hosts(await host(2, tmp_path, formats=Formats(10, oldest_of_protocol_1=10))) as (
+        two,
+    ):
+        answer = await answer_to(two.port, 1, 1, announced)
+    assert bool(says(answer.refusal, wording("peer.release_too_old"))) == refused
 
 
 async def test_an_outdated_program_is_refused_when_it_is_dialled(tmp_path: Path):

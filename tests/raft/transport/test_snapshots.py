@@ -8,14 +8,13 @@ from collections.abc import AsyncIterator
 from compression import zstd
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 from google_crc32c import value as crc32c
 
 from raft.core.messages import InstallSnapshot
 from raft.pb import peer_pb2 as pb
-from raft.transport import Timed, snapshots_in, snapshots_out
+from raft.transport import Timed, snapshots_in
 from raft.types import Index, LogError, MemberId, Membership, SnapshotMeta, Term
 from tests.raft.transport.members import Host, Wire, heartbeat, host, hosts
 from tests.support.messages import pattern, wording
@@ -158,27 +157,6 @@ async def test_compressible_snapshots_are_sent_compressed(tmp_path: Path):
         assert two.inbox.snapshots[0][1].read_bytes() == source.read_bytes()
         assert wire.cut_after is None
         assert wire.forwarded < size // 2
-
-
-async def test_members_without_zstd_get_uncompressed_chunks(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
-    """They do not announce that they accept compressed chunks."""
-    size = 2 << 20
-    source = a_file_of_objects(tmp_path / "copy", size)
-
-    real = snapshots_out.parsed
-
-    def parsed_of_before(*arguments: Any) -> Any:
-        progress = real(*arguments)
-        progress.ClearField("takes_zstd")
-        return progress
-
-    monkeypatch.setattr(snapshots_out, "parsed", parsed_of_before)
-    async with joined_by_a_wire(tmp_path) as (one, two, wire):
-        await one.transport.send_snapshot(TWO, Term(5), META, source)
-        assert two.inbox.snapshots[0][1].read_bytes() == source.read_bytes()
-        assert wire.forwarded > size
 
 
 def frame_that_says(size: int) -> bytes:

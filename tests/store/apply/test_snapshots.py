@@ -256,7 +256,6 @@ def test_sliced_list_ends_when_snapshot_compacted_its_revision(
 def test_snapshot_in_the_middle_of_a_compaction(
     ahead: Member, behind: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """0.3.0 begins again, with a low cursor, unless the target is above what is compacted."""
     monkeypatch.setattr(compaction, "SLICE_SECONDS", 0.0)
     removed = ahead.store.compactions
     monkeypatch.setattr(  # stops after one slice
@@ -271,7 +270,7 @@ def test_snapshot_in_the_middle_of_a_compaction(
         assert view.rows(READ_STATE, ())[0][4:] == (-1, -1, last_id(revision))
     path, snapshot = ahead.copy_to(behind)
     with closing(open_alone(path)) as db:
-        assert db.execute(READ_STATE).fetchall()[0][4:] == (-1, revision, last_id(revision))
+        assert db.execute(READ_STATE).fetchall()[0][4:] == (-1, -1, last_id(revision))
     behind.install(path, snapshot)
     wait_until(lambda: behind.store.physically_compacted == revision)
     assert fingerprint(behind.store) == fingerprint(ahead.store)

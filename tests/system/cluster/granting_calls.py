@@ -16,7 +16,6 @@ from kvshim.cluster.membership import member_calls as calls
 from kvshim.cluster.membership.integrity_messages import StoreRequest, VersionsRequest
 from kvshim.cluster.membership.member_calls import MemberCall, ask_address
 from kvshim.cluster.membership.setup_messages import SetupRequest
-from kvshim.pb.etcd.rpc_pb2 import LeaseKeepAliveRequest
 from kvshim.pb.kvshim.join_pb2 import CaKeyRequest, ChallengeRequest, RenewRequest
 from kvshim.pb.kvshim.member_pb2 import RenewLeasesRequest
 from kvshim.pki import operations
@@ -113,10 +112,6 @@ async def certificate_for_a_token(member: StoppedMember) -> object:
     return (await requests.send(member.url)).certificate
 
 
-async def renewed_lease(member: StoppedMember) -> object:
-    return (await member.ask(calls.LEASE_KEEPALIVE, LeaseKeepAliveRequest(ID=LEASE))).TTL > 0
-
-
 async def renewed_leases(member: StoppedMember) -> object:
     return any((await member.ask(calls.LEASES_KEEPALIVE, RenewLeasesRequest(leases=[LEASE]))).ttls)
 
@@ -138,7 +133,6 @@ REFUSED_WHILE_LAGGING: dict[MemberCall[Any, Any], Ask] = {
     calls.CA_KEY: ca_key,
     calls.RENEW: renewed_certificate,
     calls.JOIN: certificate_for_a_token,
-    calls.LEASE_KEEPALIVE: renewed_lease,
     calls.LEASES_KEEPALIVE: renewed_leases,
     calls.SEND_STORE: leaders_store,
 }

@@ -15,7 +15,7 @@ from kvshim.store.backend.member_file import read_member
 from tests.support.certs import write_timeless_certs
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
-from tests.support.previous_versions import RELEASES, START, NoHistory, previous_version
+from tests.support.previous_versions import START
 from tests.support.terminal import command_in, commands_in, paste_all, restore_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.backup_checks import kvshim, restore, wait_sender
@@ -415,32 +415,3 @@ def test_auto_needs_an_allowed_peer_certificate_and_no_user(tmp_path):
         b.flags = flags("peer")
         start_until_ready(cluster)
         assert list(read_member(a.data_dir).peers) == [read_member(b.data_dir).member_id]
-
-
-@nightly
-def test_auto_waits_for_a_leader_of_0_5_0_which_can_still_finish_a_join(form, tmp_path):
-    try:
-        old = previous_version(tmp_path, RELEASES["0.5.0"])
-    except NoHistory as reason:
-        pytest.skip(str(reason))
-
-    def downgrade(member):
-        member.program, member.environment = old.program, old.environment
-
-    cluster = form(1, prepare=downgrade)
-    a, b = cluster.members[0], cluster.add_member()
-    put(a.target, KEY)
-    b.flags = (AUTO,)
-    cluster.restart(b)
-    waits(b, wording("auto.upgrade"))
-    b.stop()
-    a.stop()
-    a.program, a.environment = (), {}
-    run_until(cluster, b, f"{STORAGE}.record_start")
-    a.stop()
-    downgrade(a)
-    heals(cluster)
-    b.stop()
-    downgrade(b)
-    b.flags = (EXISTING,)
-    heals(cluster)

@@ -1,4 +1,4 @@
-"""Backups through a rolling upgrade from the real 0.2.0, and the way back."""
+"""The backups of the real 0.2.0 after an upgrade that stops all members."""
 
 import time
 from pathlib import Path
@@ -7,7 +7,6 @@ import pytest
 
 from kvshim.backup.layout.times import format_time
 from tests.support.logs import require_no_traceback
-from tests.support.messages import says, wording
 from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 from tests.support.waiting import wait_until
 from tests.system.cluster.backup_checks import (
@@ -37,7 +36,7 @@ def old(tmp_path: Path) -> tuple[str, ...]:
     return "env", *variables, *previous.program
 
 
-def test_upgrade_deletes_nothing_until_it_is_complete_and_leaves_a_way_back(
+def test_upgrade_begins_a_timeline_and_the_old_one_is_restored_until_it_expires(
     form: FormCluster, tmp_path: Path, old: tuple[str, ...]
 ) -> None:
     place = tmp_path / "place"
@@ -45,7 +44,7 @@ def test_upgrade_deletes_nothing_until_it_is_complete_and_leaves_a_way_back(
     destination = f"--backup-to={place}"
     cluster = form(3, destination, prepare=lambda member: setattr(member, "program", old))
 
-    def upgrade(member: Member, *flags: str) -> None:
+    def restart(member: Member, *flags: str) -> None:
         member.stop()
         member.program, member.flags = (), [destination, *flags]
         cluster.restart(member)
@@ -57,40 +56,20 @@ def test_upgrade_deletes_nothing_until_it_is_complete_and_leaves_a_way_back(
         put(leader.target, key)
         return wait_sender(leader.data_dir, after=time.time() - 0.001)
 
-    def backups() -> set[Path]:
-        return {*place.glob("*/*/copies/*"), *place.glob("*/*/changes/*")}
-
-    def require_nothing_deleted(member: Member) -> None:
-        here, before = f"--data-dir={member.data_dir}", backups()
-        kvshim("backup", "now", here)
-        refusal = kvshim("backup", "now", "--pin=early", here, code=1)
-        assert says(refusal, wording("backup_now.pin_refused"))
-        assert says(kvshim("backup", "prune", here, code=1), wording("backup_prune.unpublished"))
-        write_and_send(b"mixed")
-        assert before <= backups()
-
     wait_sender(cluster.members[0].data_dir)
-    sender = write_and_send(b"before")
+    write_and_send(b"before")
     time.sleep(1)  # --at takes whole seconds
     moment = f"--at={format_time(int(time.time() * 1000) + 1000)}"
     time.sleep(2)
     write_and_send(b"later")
     (old_timeline,) = place.glob("*/0*")
 
-    last, leader = next(m for m in cluster.members if m.name == sender), cluster.wait_leader()
-    (first,) = [member for member in cluster.members if member not in (last, leader)]
-    upgrade(first, *KEEP_NOTHING)
-    cluster.move_leader(first)
-    upgrade(leader, *KEEP_NOTHING)
-    assert write_and_send(b"mixed") == last.name, "0.2.0 sends for an upgraded leader"
-    require_nothing_deleted(first)
-
-    cluster.move_leader(last)
-    wait_until(lambda: write_and_send(b"mixed") != last.name, SECONDS_MAX, cluster.log_tails)
-    require_nothing_deleted(first)
-    assert list(place.glob("*/0*")) == [old_timeline]
-
-    upgrade(last, "--backup-keep=1h")
+    last = cluster.members[-1]
+    for member in cluster.members:
+        member.stop()
+        member.program, member.flags = (), [destination, *KEEP_NOTHING]
+    last.flags = [destination, "--backup-keep=1h"]
+    cluster.start_all()
     wait_until(lambda: list(place.glob("*/000002-*/copies/*.proved")), SECONDS_MAX, every=0.2)
     write_and_send(b"after")
     kvshim("backup", "now", "--pin=upgraded", f"--data-dir={last.data_dir}")
@@ -101,9 +80,9 @@ def test_upgrade_deletes_nothing_until_it_is_complete_and_leaves_a_way_back(
     assert old_list.count("any moment") == 2, old_list
     assert "WRONG" not in old_list
 
-    upgrade(last, *KEEP_NOTHING)
+    restart(last, *KEEP_NOTHING)
     wait_until(lambda: not old_timeline.exists(), SECONDS_MAX, cluster.log_tails, every=0.2)
     assert [each["missing"] for each in listed(place)] == [[]]
-    assert restored_keys(place) == {b"before", b"later", b"mixed", b"after"}
+    assert restored_keys(place) == {b"before", b"later", b"after"}
     for member in cluster.members:
         require_no_traceback(member.log)

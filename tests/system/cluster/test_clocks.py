@@ -100,8 +100,6 @@ def test_three_members_of_0_3_0_form_a_quorum_under_wrong_clocks_once_upgraded(n
         node.shift_clock(0)
     wait_for(lambda node: is_valid(node) and not node.codes(), *nodes)
 
-    # 0.3.0 opens the directory, accepts certificates with a rank, and keeps the record of them.
-    nodes[0].version = old_version
     reboot(nodes[:1], 0)
     assert len(read_member(nodes[0].data).certificate_ranks) == 2
 

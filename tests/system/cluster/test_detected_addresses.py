@@ -195,11 +195,13 @@ def test_address_of_0_4_0_is_kept(machine: MakeMachine, previous: Previous, orig
         retired.command("remove-node", retired.name)
     voter = members[0]
     wait_whole(*members)
-    voter.stop()
+    for member in reversed(members):
+        member.stop()
+        member.version = None
 
-    voter.version = None
     voter.lease(11)
-    voter.start()
+    for member in members:
+        member.start()
     check_serves_and_warns(voter)
 
     follow_advice(voter)
@@ -207,8 +209,7 @@ def test_address_of_0_4_0_is_kept(machine: MakeMachine, previous: Previous, orig
 
 
 @NIGHTLY
-@pytest.mark.parametrize("previous", [RELEASES["0.3.0"], RELEASES["0.4.0"]], indirect=True)
-def test_earlier_version_runs_at_a_detected_address_and_keeps_the_record(
+def test_previous_release_runs_at_a_detected_address_and_keeps_the_record(
     machine: MakeMachine,
     previous: Previous,  # noqa: F811
 ) -> None:

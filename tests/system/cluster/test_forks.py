@@ -17,7 +17,7 @@ from kvshim.store.backend.member_file import change_member, read_member
 from raft.history import Fork
 from raft.storage.format import save_fork
 from raft.storage.summary import summarize
-from tests.support.previous_versions import RELEASES, Previous
+from tests.support.previous_versions import Previous
 from tests.support.terminal import paste_all, placed_commands, steps_in
 from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
 from tests.system.cluster.clients import put_when_serving
@@ -150,7 +150,6 @@ def test_report_of_a_fork_ends_when_the_member_follows_again(
 
 
 @pytest.mark.nightly(part="repairs")
-@pytest.mark.parametrize("previous", [RELEASES["0.5.0"]], ids=["0.5.0"], indirect=True)
 def test_reports_of_a_fork_pass_between_versions(
     forked: tuple[Node, Node],
     previous: Previous,  # noqa: F811
@@ -165,7 +164,7 @@ def test_reports_of_a_fork_pass_between_versions(
     voter.stop_cleanly(SECONDS_MAX)
     voter.start()
     standby.start(version=previous)
-    wait_on_nodes(lambda: "--yes" in str(read_member(voter.data).forked_members), standby.tail)
+    wait_on_nodes(lambda: read_member(voter.data).forked_members, standby.tail)
     standby.stop_cleanly(SECONDS_MAX)
     shown = run("status", "--data-dir", str(voter.data), code=None).stdout
     assert placed_commands(shown)[0] == (choices[0], voter.name)

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import slow_disk
-from tests.support.previous_versions import RELEASES, NoHistory, previous_version
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, NoHistory, previous_version
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
@@ -53,12 +53,11 @@ def test_writes_reads_and_renewals_outlast_a_paused_leader(form: FormCluster) ->
 
 
 @pytest.mark.nightly(part="clusters")
-@pytest.mark.parametrize("release", RELEASES)
-def test_writes_are_applied_once_among_members_of_a_release(
-    form: FormCluster, tmp_path: Path, release: str
+def test_writes_are_applied_once_among_members_of_the_previous_release(
+    form: FormCluster, tmp_path: Path
 ) -> None:
     try:
-        previous = previous_version(tmp_path, RELEASES[release])
+        previous = previous_version(tmp_path, RELEASES[PREVIOUS_RELEASE])
     except NoHistory as reason:
         pytest.skip(str(reason))
     cluster = form(3, prepare=lambda member: set_version(member, previous))

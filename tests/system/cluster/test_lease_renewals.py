@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.previous_versions import RELEASES, NoHistory, previous_version
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, NoHistory, previous_version
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import NetworkKind
 from tests.system.cluster.conftest import FormCluster
@@ -37,9 +37,9 @@ def test_renewals_of_one_stream_do_not_wait_for_each_other(form: FormCluster) ->
         assert renew(member, 1_000) < 1_000 * ROUND_TRIP_SECONDS / 3
 
 
-def test_renewals_pass_between_this_version_and_0_2(form: FormCluster, tmp_path: Path) -> None:
+def test_renewals_pass_between_releases(form: FormCluster, tmp_path: Path) -> None:
     try:
-        previous = previous_version(tmp_path, RELEASES["0.2.0"])
+        previous = previous_version(tmp_path, RELEASES[PREVIOUS_RELEASE])
     except NoHistory as reason:
         pytest.skip(str(reason))
     cluster = form(3, prepare=lambda member: set_version(member, previous))

@@ -10,7 +10,7 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.grpc_client import ALL
 from tests.support.logs import require_no_traceback
 from tests.support.messages import says, wording
-from tests.support.previous_versions import OLDEST_RELEASE, NoHistory, previous_version
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, NoHistory, previous_version
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster, NetworkKind
@@ -159,10 +159,11 @@ def test_wiped_member_refuses_to_start_and_returns_as_a_new_member(
     require_keys(a)
 
 
-def test_older_program_begins_a_cluster_with_newer_ones(form: FormCluster, tmp_path: Path) -> None:
-    """The older program asks no other member, and reports the others as it always did."""
+def test_previous_release_begins_a_cluster_with_newer_ones(
+    form: FormCluster, tmp_path: Path
+) -> None:
     try:
-        released = previous_version(tmp_path, OLDEST_RELEASE)
+        released = previous_version(tmp_path, RELEASES[PREVIOUS_RELEASE])
     except NoHistory as reason:
         pytest.skip(str(reason))
     cluster = form(

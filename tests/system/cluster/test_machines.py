@@ -12,7 +12,7 @@ from kvshim.store.apply.members import META_NAME
 from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.mvcc.offline import opened_store
 from tests.support.messages import says, wording
-from tests.support.previous_versions import RELEASES, Previous
+from tests.support.previous_versions import Previous
 from tests.support.verdicts import wait_for_verdict
 from tests.support.waiting import wait_until
 from tests.system.cluster.joined_nodes import Node, command, error_of, join_all, wait_on_nodes
@@ -122,13 +122,11 @@ def old_first(make: NodeMaker, version: Previous) -> Node:
 
 
 @pytest.mark.nightly(part="clusters")
-@pytest.mark.parametrize("previous", [RELEASES["0.3.0"]], indirect=True)
 def test_replacement_under_an_old_leader(node: NodeMaker, previous: Previous) -> None:  # noqa: F811
     a, b, c = old_first(node, previous), node("b"), node("c")
     join_all(a, [b, c])
     c.kill()
     shutil.rmtree(c.data)
-    assert "--replace" in error_of("add-node", "--replace=c", f"--data-dir={a.data}")
     c.start(*replace_line(b, "c"))
     wait_on_nodes(lambda: served_by(c) == own_id(c, a) and c.voters() == 3, "it gets no vote")
     wait_on_nodes(lambda: put(c, b"k", b"v") and get(a, b"k") and get(b, b"k"), "no writes")
@@ -142,7 +140,6 @@ def test_replacement_under_an_old_leader(node: NodeMaker, previous: Previous) ->
 
 
 @pytest.mark.nightly(part="clusters")
-@pytest.mark.parametrize("previous", [RELEASES["0.3.0"]], indirect=True)
 def test_old_voter_is_retired(node: NodeMaker, previous: Previous) -> None:  # noqa: F811
     a, b = old_first(node, previous), node("b")
     join_all(a, [b])

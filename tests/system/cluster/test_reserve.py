@@ -10,7 +10,6 @@ from kvshim.cluster.upkeep.disk_space import GUARDED_DISK_BYTES_MIN
 from kvshim.logs import LogEvent
 from tests.support.datastore import ETCDCTL, Datastore, Kind
 from tests.support.grpc_client import EtcdClient, prefix_end
-from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster
@@ -124,22 +123,6 @@ def test_follower_at_its_own_quota_compacts_for_all_and_watches_continue(tmp_pat
             assert watch.events(1)[0].kv.key == POD
             assert etcd.range(b"compact_rev_key").count == 0
         assert len(set(cluster.hashes(cluster.wait_same_revision()))) == 1
-
-
-@nightly
-def test_member_of_0_4_0_raises_its_alarm_and_clears_it_after_our_compaction(tmp_path):
-    try:
-        release = previous_version(tmp_path, RELEASES["0.4.0"])
-    except NoHistory as error:
-        pytest.skip(str(error))
-    with Cluster(3, tmp_path, QUOTA) as cluster:
-        old, new, _ = cluster.members
-        old.program, old.environment = release.program, release.environment
-        cluster.start()
-        with client(new) as etcd:
-            rewrite(etcd)
-            wait_until(lambda: alarms(etcd) == [old.status().header.member_id], 20, old.tail)
-            wait_until(lambda: takes(etcd, LEASE), 90, new.tail, every=0.5)
 
 
 @nightly

@@ -16,7 +16,7 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.backend.repairs import Part, recorded_repairs
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
-from tests.support.previous_versions import RELEASES, NoHistory, previous_version
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, NoHistory, previous_version
 from tests.support.program import KVSHIM
 from tests.support.terminal import command_in, paste
 from tests.support.waiting import wait_until
@@ -144,11 +144,11 @@ def test_member_is_refilled_by_voters_that_its_image_does_not_list(form: FormClu
 
 
 @pytest.mark.nightly(part="repairs")
-def test_0_3_0_answers_the_member_and_does_not_vote_on_its_files(
+def test_previous_release_answers_the_member_and_does_not_vote_on_its_files(
     form: FormCluster, tmp_path: Path
 ) -> None:
     try:
-        released = previous_version(tmp_path, RELEASES["0.3.0"])
+        released = previous_version(tmp_path, RELEASES[PREVIOUS_RELEASE])
     except NoHistory as reason:
         pytest.skip(str(reason))
     cluster = formed(form, 3, prepare=lambda each: (steady(each), set_version(each, released)))

@@ -14,7 +14,7 @@ from kvshim.store.backend.files import remove_database, wal_of
 from kvshim.store.backend.repairs import recorded_repairs
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
-from tests.support.previous_versions import RELEASES, NoHistory, previous_version
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, NoHistory, previous_version
 from tests.support.process import http_get
 from tests.system.cluster.clients import put_when_serving
 from tests.system.cluster.conftest import FormCluster
@@ -271,9 +271,11 @@ def test_member_heals_whichever_page_is_zeroed(form: FormCluster) -> None:
 
 
 @nightly
-def test_store_is_replaced_in_a_cluster_of_0_3_0(form: FormCluster, tmp_path: Path) -> None:
+def test_store_is_replaced_in_a_cluster_of_the_previous_release(
+    form: FormCluster, tmp_path: Path
+) -> None:
     try:
-        old = previous_version(tmp_path, RELEASES["0.3.0"])
+        old = previous_version(tmp_path, RELEASES[PREVIOUS_RELEASE])
     except NoHistory as error:
         pytest.skip(str(error))
 

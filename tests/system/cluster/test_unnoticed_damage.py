@@ -1,7 +1,6 @@
 """Damage that no read has met is found by the member that has it, and is never copied."""
 
 from contextlib import closing
-from pathlib import Path
 
 import apsw
 import pytest
@@ -9,8 +8,6 @@ import pytest
 from kvshim.logs import LogEvent
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.backend.repairs import recorded_repairs
-from tests.support.messages import says, wording
-from tests.support.previous_versions import RELEASES, NoHistory, previous_version
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client, put
 from tests.system.cluster.cluster import Cluster
@@ -184,29 +181,3 @@ def test_member_that_lacks_only_the_last_revision_is_outvoted(form: FormCluster,
     wait_until(lambda: writable(cluster), SECONDS_MAX, cluster.log_tails)
     with client(damaged.target) as etcd:
         assert etcd.range(b"leased").count == 0
-
-
-@nightly
-def test_damaged_majority_of_0_4_0_does_not_overwrite_an_intact_store(
-    form: FormCluster, tmp_path: Path
-) -> None:
-    try:
-        old = previous_version(tmp_path, RELEASES["0.4.0"])
-    except NoHistory as error:
-        pytest.skip(str(error))
-
-    def downgrade(member: Member) -> None:
-        member.program, member.environment = old.program, old.environment
-
-    cluster = form(3, prepare=downgrade)
-    *damaged, intact = with_victim(cluster)
-    intact.stop()
-    intact.program, intact.environment = (), {}
-    cluster.restart(intact)
-    for member in damaged:
-        change(member, CHANGE)
-    compact(cluster)
-    failed = wait_until(lambda: lines(intact, LogEvent.RESYNC_FAILED), 2 * SECONDS_MAX, intact.tail)
-    assert says(failed[0]["reason"], wording("store.copy_damaged"))
-    with client(intact.target) as etcd:
-        assert etcd.range(b"victim", serializable=True).kvs[0].value == b"right"

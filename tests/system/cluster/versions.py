@@ -4,11 +4,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.previous_versions import RELEASES, NoHistory, Previous, previous_version
+from tests.support.previous_versions import (
+    PREVIOUS_RELEASE,
+    RELEASES,
+    NoHistory,
+    Previous,
+    previous_version,
+)
 from tests.system.cluster.member import Member
 
 
-@pytest.fixture(params=RELEASES.values(), ids=RELEASES)
+@pytest.fixture(params=[RELEASES[PREVIOUS_RELEASE]], ids=[PREVIOUS_RELEASE])
 def previous(tmp_path: Path, request: pytest.FixtureRequest) -> Previous:
     try:
         return previous_version(tmp_path, request.param)

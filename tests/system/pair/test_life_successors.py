@@ -7,7 +7,7 @@ import pytest
 from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.logs import LogEvent
 from tests.support.messages import says, wording
-from tests.support.previous_versions import RELEASES, Previous
+from tests.support.previous_versions import made_up_program
 from tests.support.terminal import commands_in, paste_all, steps_in
 from tests.support.waiting import wait_until
 from tests.system.cluster.damage import KEYS, keys_at
@@ -15,12 +15,9 @@ from tests.system.cluster.joined_nodes import command, error_of, run, wait_on_no
 from tests.system.cluster.member import Member
 from tests.system.cluster.outdated import serve_anyway, wait_advice
 from tests.system.cluster.repairs import lines, store_of
-from tests.system.cluster.versions import previous, set_version
 from tests.system.pair.conftest import FormPair
 from tests.system.pair.life import advice_of, winner_and_stale
 from tests.system.pair.pair import SECONDS_MAX, Pair, data_of, status_of
-
-__all__ = ["previous"]
 
 nightly = pytest.mark.nightly(part="pairs")
 RECOVER = "recover", "--from-this-node", "--yes"
@@ -110,16 +107,16 @@ def test_move_to_postgresql_waits_until_the_tie_breaker_is_off(pair: Pair, tmp_p
     wait_until(lambda: "tie-breaker" not in error_of(*move), SECONDS_MAX)
 
 
-@pytest.mark.parametrize("previous", [RELEASES["0.3.0"]], ids=["0.3.0"], indirect=True)
-def test_only_turning_it_on_closes_the_way_back(form_pair: FormPair, previous: Previous) -> None:
+def test_only_turning_it_on_closes_the_way_back(form_pair: FormPair) -> None:
+    previous = made_up_program(AUTOMATIC_VERSION)
     pair = form_pair()
     new, old = pair.members
     wait_until(lambda: status_of(old)["cluster_version"] == AUTOMATIC_VERSION, SECONDS_MAX)
     assert "Cluster version" not in run("status", *data_of(old), code=None).stdout
 
-    def restart_as(version: Previous | None) -> None:
+    def restart_as(program: tuple[str, ...]) -> None:
         old.stop()
-        set_version(old, version)
+        old.program = program
         pair.restart(old)
 
     restart_as(previous)
@@ -129,7 +126,7 @@ def test_only_turning_it_on_closes_the_way_back(form_pair: FormPair, previous: P
     wait_until(lambda: says(error_of(*turn_on), unsupported), SECONDS_MAX)
     assert status_of(new)["cluster_version"] == AUTOMATIC_VERSION
 
-    restart_as(None)
+    restart_as(())
     pair.wait_writable(old)
     pair.turn_on()
     restart_as(previous)

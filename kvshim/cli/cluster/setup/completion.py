@@ -189,7 +189,7 @@ def _retention_lines(plan: SetupPlan) -> Iterator[str]:
     with suppress(AdminError):
         node = node_at(config.data_dir).call(BACKUP_SETTINGS, Empty())
         in_force = dict(zip(RETENTION_FLAGS, (node.keep_ms, node.keep_daily_ms), strict=True))
-        texts = {flag: duration_flag((ms or 0) / 1000) for flag, ms in in_force.items()}
+        texts = {flag: duration_flag(ms / 1000) for flag, ms in in_force.items()}
         flags = " ".join(f"--{flag}={text}" for flag, text in texts.items())
         yield f"The retention in force is {flags}."
         own = ((plan.settings.get(flag), text) for flag, text in texts.items())

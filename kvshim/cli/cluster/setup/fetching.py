@@ -40,9 +40,7 @@ def fetch(data_dir: Path, addresses: Sequence[str], request: SetupRequest) -> Se
             try:
                 return await _ask(data_dir, url, request, CALL_SECONDS)
             except _FAILURES as error:
-                is_old = isinstance(error, CallRefused) and error.code == "not-a-member"
-                reason = "it runs an older kvshim" if is_old else str(error) or "timed out"
-                failures.append(f"{url.address}: {reason}")
+                failures.append(f"{url.address}: {str(error) or 'timed out'}")
         raise KvshimError(
             f"cannot fetch from another member ({'; '.join(failures) or 'none is known'})"
         ).with_advice([Step("check `kvshim status` there, and repeat this command")])
