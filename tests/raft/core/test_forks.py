@@ -148,7 +148,7 @@ def test_repeated_probes_and_answers_are_no_proof() -> None:
 def test_evidence_survives_the_wire() -> None:
     marks = (EntryMark(4, 3, 0xFFFFFFFF), EntryMark(3, 2))
     for kind, message in {
-        FrameKind.APPEND_REQUEST: AppendRequest(1, 2, 3, 4, 3, (), 4, 5, 0, marks),
+        FrameKind.APPEND_REQUEST: AppendRequest(1, 2, 3, 4, 3, (), 4, 5, marks),
         FrameKind.READ_INDEX_RESPONSE: ReadIndexResponse(1, 2, 3, 4, 5, 6, unmatched=True),
         FrameKind.PRE_VOTE_REQUEST: PreVoteRequest(1, 2, 0, 4, 0, 7, conceded=True),
         FrameKind.PRE_VOTE_RESPONSE: PreVoteResponse(
