@@ -11,11 +11,13 @@ from typing import Any
 
 import pytest
 
+from kvshim.admin.calls import BackupSettings
 from kvshim.backup.destination.folder import Folder
 from kvshim.backup.layout.encryption import cipher_for
 from kvshim.backup.layout.histories import read_histories
 from kvshim.backup.layout.names import VERIFIED, cluster_folder
 from kvshim.base.errors import KvshimError
+from kvshim.base.json_values import to_json
 from kvshim.cli import backup_source
 from kvshim.cli.data import backup, backup_prune
 from kvshim.cli.main import main
@@ -325,7 +327,7 @@ class Node(AdminClient):
     def call_json(self, name: str, _arguments: Any = None) -> dict[str, Any]:
         self.calls.append(name)
         if name == "backup":
-            return {"url": str(self.place), "key_file": "", "cluster_id": self.cluster_id}
+            return to_json(BackupSettings(str(self.place), "", self.cluster_id, 0, 0, 0))
         return {"name": "copies/x", "revision": 7, "proved": False, "place": "/b", "reason": "full"}
 
 

@@ -5,6 +5,7 @@ import shutil
 import time
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import apsw
@@ -162,6 +163,7 @@ def test_reports_of_a_fork_pass_between_versions(
     assert wait_for_choices(voter) == choices
 
     voter.stop_cleanly(SECONDS_MAX)
+    change_member(voter.data, lambda note: replace(note, forked_members={}))
     voter.start()
     standby.start(version=previous)
     wait_on_nodes(lambda: read_member(voter.data).forked_members, standby.tail)

@@ -123,6 +123,7 @@ def test_upgrade_that_skips_releases_waits_until_all_members_have_stopped(
         member.stop()
         set_version(member, None)
     cluster.start_all()
+    cluster.wait_leader(40, everyone=True)
     with client(first.target) as etcd:
         assert etcd.range(b"before").count == 1
 
