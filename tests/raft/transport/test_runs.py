@@ -8,6 +8,7 @@ import pytest
 from raft.pb import peer_pb2 as pb
 from raft.transport import Identity
 from raft.transport.frames import FrameKind, frame
+from raft.transport.options import NEWEST_VERSION
 from raft.types import MemberId
 from tests.raft.transport.members import CLUSTER, Wire, answering, host, hosts
 from tests.support.messages import says, wording
@@ -75,7 +76,7 @@ async def test_the_second_run_of_a_member_is_refused_when_dialled(tmp_path: Path
 async def test_connections_without_a_run_id_replace_each_other(tmp_path: Path):
     async with hosts(await host(1, tmp_path)) as (one,):
         hello = pb.Hello(
-            oldest_version=1, newest_version=1, cluster_id=CLUSTER, member_id=2, target_id=1
+            newest_version=NEWEST_VERSION, cluster_id=CLUSTER, member_id=2, target_id=1
         )
         hello.purpose = pb.Hello.URGENT
         writers = []
