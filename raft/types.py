@@ -55,10 +55,6 @@ class UnexpectedLogError(LogError):
         return error if isinstance(error, LogError) else cls(what, error)
 
 
-LogFault = UnexpectedLogError
-"""A second name, which the docs of 0.8.0 show."""
-
-
 class ProposalDropped(Exception):
     """The proposal was not accepted and never will be: it is safe to propose it again."""
 

@@ -104,7 +104,6 @@ def test_the_log_and_its_storage_are_compiled():
     assert ROOT / "raft/storage/log_storage.py" in modules
     interpreted = (
         *("aio/connecting", "aio/loop", "aio/python_version", "snapshots"),
-        "node",
         *("hung_work", "mounts", "paths", "reread", "system_cas", "text_files"),
     )
     assert modules - set(compiled_modules(ROOT)) == {

@@ -16,6 +16,10 @@ pytestmark = [pytest.mark.long, pytest.mark.ci]
 
 INTENDED: Mapping[str, str] = {
     "flag --cors defaults to '*'": "Add the page's origin to `--cors`",
+    "Python name raft.interface.LogFault": "`UnexpectedLogError`",
+    "Python name raft.node.Node": "`RaftLog`",
+    "Python name raft.transport.CarriedClient": "`ForwardedClient`",
+    "Python name raft.transport.ClientTaker": "`ForwardedClientServer`",
 }
 """Facts that this version breaks on purpose, each with words of its step in the changelog."""
 
