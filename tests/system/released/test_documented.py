@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping
+from unittest.mock import patch
 
 import pytest
 
@@ -57,9 +58,10 @@ def test_all_that_the_previous_docs_show_still_works():
     assert not found, "\n".join(["see CONTRIBUTING.md, 'What the previous docs show'", *found])
 
 
+@patch.dict(COMMANDS)  # unlike monkeypatch, it also restores their order
+@patch.dict(BY_NAME)
 def test_removed_command_flag_and_name_are_all_found(monkeypatch):
-    monkeypatch.delitem(COMMANDS, "backup now")
-    monkeypatch.delitem(BY_NAME, "backup-to")
+    del COMMANDS["backup now"], BY_NAME["backup-to"]
     monkeypatch.delattr(raft.core, "Proposal")
     checks = (documented.commands, documented.node_flags, documented.variables)
     lost = {fact for check in (*checks, documented.python_names) for fact, ok in check() if not ok}
