@@ -1,12 +1,16 @@
-"""pip installs the project from a git URL, and the result needs no checkout."""
+"""pip installs the project from a git URL, and make sets up a clone on any Debian."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from scripts.targets import PYTHON
+from tests.support.debian import succeed
 
 ROOT = Path(__file__).parents[3]
 
@@ -37,3 +41,22 @@ def test_pip_install_from_a_git_url_gives_a_node_that_serves(tmp_path):
         )
         assert done.returncode == 0, done.stderr
         assert done.stdout.startswith(said)
+
+
+@pytest.mark.nightly(part="packages")
+@pytest.mark.timeout(600)
+@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="needs git")
+def test_make_fetches_python_and_replaces_the_environment_of_an_older_one(tmp_path):
+    succeed("git", "clone", "--quiet", ROOT, tmp_path / "clone")
+    (tools := tmp_path / "bin").mkdir()
+    for program in Path("/usr/bin").iterdir():
+        if not program.name.startswith(f"python{PYTHON}"):
+            (tools / program.name).symlink_to(program)
+    kept = {name: text for name, text in os.environ.items() if not re.match("MAKE|PYTHON", name)}
+    on_debian = {"cwd": tmp_path / "clone", "env": kept | {"PATH": str(tools)}}
+    succeed("python3", "-m", "venv", ".venv", **on_debian)
+
+    succeed("make", "setup", **on_debian)
+    assert f"Python Version: {PYTHON}." in succeed(".venv/bin/kvshim", "version", **on_debian)
+    client = (".venv/bin/kvshim", "with-server", "--", "printenv", "ETCDCTL_ENDPOINTS")
+    assert succeed(*client, **on_debian).startswith("http://")
