@@ -114,6 +114,7 @@ def run_of(plan: Plan, what: str, kvshim_version: str, results: Results) -> dict
             BEFORE: f"({versions.about(plan.before)['kvshim Version']})" if plan.before else "",
         },
         "kubernetes": KUBERNETES,
+        "api_server": build.KUBERNETES_VERSION,
         "machine": usage.machine(),
         "medians": figures.medians(results.records),
         "records": results.records,

@@ -21,9 +21,9 @@ _SIZES = {
     "upkeep": "{day_objects:,} objects, a delete of {large_objects:,}",
     "kube3 burst": "Kubernetes {kubernetes}, {kube_nodes:,} nodes and {kube_pods:,} pods",
     "kube1": "Kubernetes {kubernetes}, one node",
-    "waits": "kube-apiserver 1.{api_server_minor}, {applied_objects:,} applied objects",
-    "waits3": "kube-apiserver 1.{api_server_minor}, {read_seconds:g} s of each kind of read",
-    "progress": "kube-apiserver 1.{api_server_minor}, {progress_pods:,} pods",
+    "waits": "kube-apiserver {api_server}, {applied_objects:,} applied objects",
+    "waits3": "kube-apiserver {api_server}, {read_seconds:g} s of each kind of read",
+    "progress": "kube-apiserver {api_server}, {progress_pods:,} pods",
     "cpu": "{listed_keys:,} objects of {value_bytes:,} bytes",
     "large lag start": "{large_objects:,} objects of {value_bytes:,} bytes",
     "idle calm": "no objects",
@@ -123,7 +123,9 @@ def column_title(name: str, run: dict[str, Any]) -> str:
 
 def _size(measurement: str, run: dict[str, Any]) -> str:
     found = (size for names, size in _SIZES.items() if measurement in names.split())
-    return next(found, _USUAL_SIZE).format(kubernetes=run.get("kubernetes"), **run["scale"])
+    return next(found, _USUAL_SIZE).format(
+        kubernetes=run.get("kubernetes"), api_server=run.get("api_server"), **run["scale"]
+    )
 
 
 def _appears(server: str, run: dict[str, Any]) -> bool:

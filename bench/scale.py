@@ -41,7 +41,6 @@ class Scale:
     burst_after_seconds: float = 40.0
     progress_nodes: int = 30
     progress_pods: int = 160
-    api_server_minor: int = 38
     """37 or 38, for `waits`, `waits3` and `progress`."""
     read_seconds: float = 5.0
     applied_objects: int = 200

@@ -15,32 +15,16 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
 HERE = Path(__file__).resolve().parent
 BUILD_DIR = HERE.parent / "build"
 
-
-@dataclass(frozen=True, slots=True)
-class Kubernetes:
-    """A release of Kubernetes."""
-
-    version: str
-    released: str
-    """Stamped instead of the time of the build: a fixed value keeps the link step cacheable."""
-    suffix: str = ""
-    """Ends the names of its programs."""
-
-
-KUBERNETES = {
-    "1.37": Kubernetes("1.37.2", "2026-10-27T12:01:04Z"),
-    "1.38": Kubernetes("1.38.0-rc.0", "2026-12-04T13:48:51Z", "-1.38"),
-}
-TESTED_MINOR = os.environ.get("TEST_KUBERNETES", "1.37")
-"""The release that the tests in kubernetes/ and storage/ run."""
-TESTED_KUBERNETES = KUBERNETES[TESTED_MINOR]
+KUBERNETES_VERSION = "1.38.0"
+KUBERNETES_RELEASED = "2026-12-16T13:24:43Z"
+"""Stamped instead of the time of the build: a fixed value keeps the link step cacheable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +37,6 @@ class Target:
     ldflags: str = "-s -w"
     hint: str = ""
     tags: str = ""
-    modfile: str = "go.mod"
     verb: ClassVar[tuple[str, ...]] = ("build",)
 
 
@@ -64,41 +47,20 @@ class TestsTarget(Target):
     verb = ("test", "-c")
 
 
-def _kubernetes_ldflags(release: Kubernetes) -> str:
+def _kubernetes_ldflags() -> str:
     """Stamp the version of a release build. Without it the server calls itself v0.0.0, and the
     emulated version, the feature gates and kubectl's version check do not work."""
-    major, minor, _ = release.version.split(".", 2)
+    major, minor, _ = KUBERNETES_VERSION.split(".", 2)
     stamped = {
-        "gitVersion": f"v{release.version}",
+        "gitVersion": f"v{KUBERNETES_VERSION}",
         "gitMajor": major,
         "gitMinor": minor,
         "gitTreeState": "archive",
-        "buildDate": release.released,
+        "buildDate": KUBERNETES_RELEASED,
     }
     package = "k8s.io/component-base/version"
     return "-s -w " + " ".join(f"-X {package}.{name}={value}" for name, value in stamped.items())
 
-
-def _for_138(target: Target) -> Target:
-    """The same sources with the modules of Kubernetes 1.38."""
-    return replace(
-        target,
-        name=target.name + KUBERNETES["1.38"].suffix,
-        tags="kubernetes_1.38",
-        modfile="go-1.38.mod",
-    )
-
-
-_STORAGE_SUITES = TestsTarget(
-    "storage-suites", "storage", ".", hint="3 minutes on 2 cores the first time"
-)
-_API_SERVER = Target(
-    "kube-apiserver",
-    "kubernetes",
-    "./cmd/kube-apiserver",
-    _kubernetes_ldflags(KUBERNETES["1.37"]),
-    "10 to 15 minutes on 2 cores the first time",
-)
 
 TARGETS = {
     target.name: target
@@ -113,7 +75,7 @@ TARGETS = {
         Target("age-keygen", "backup", "filippo.io/age/cmd/age-keygen"),
         Target("story-go", "clients/go", "."),
         Target("recipes", "recipes", "."),
-        _STORAGE_SUITES,
+        TestsTarget("storage-suites", "storage", ".", hint="3 minutes on 2 cores the first time"),
         *(
             TestsTarget(
                 f"suites-{package}",
@@ -127,24 +89,28 @@ TARGETS = {
         TestsTarget("suites-histories", "suites", "."),
         Target("envtest", "envtest", ".", hint="a minute once kube-apiserver is built"),
         Target("coredns", "coredns", ".", hint="a minute or two the first time"),
-        _API_SERVER,
+        Target(
+            "kube-apiserver",
+            "kubernetes",
+            "./cmd/kube-apiserver",
+            _kubernetes_ldflags(),
+            "10 to 15 minutes on 2 cores the first time",
+        ),
         Target(
             "kubeadm",
-            "kubeadm",
-            ".",
-            _kubernetes_ldflags(KUBERNETES["1.37"]),
+            "kubernetes",
+            "./cmd/kubeadm",
+            _kubernetes_ldflags(),
             "5 minutes on 2 cores the first time",
         ),
-        _for_138(_STORAGE_SUITES),
-        _for_138(replace(_API_SERVER, ldflags=_kubernetes_ldflags(KUBERNETES["1.38"]))),
-        _for_138(Target("kubeadm-copy", "kubernetes", "./cmd/kubeadm-copy")),
+        Target("kubeadm-copy", "kubernetes", "./cmd/kubeadm-copy"),
     )
 }
 
 
 OPTIONAL = (
-    *("coredns", "envtest", "kubeadm", "suites-common", "suites-e2e", "suites-histories"),
-    *("kube-apiserver-1.38", "kubeadm-copy-1.38", "storage-suites-1.38"),
+    *("coredns", "envtest", "kubeadm", "kubeadm-copy"),
+    *("suites-common", "suites-e2e", "suites-histories"),
 )
 """Built only by name, or by the test that runs them."""
 
@@ -185,7 +151,7 @@ def _go_build(target: Target, out: Path) -> None:
 
 def _go(target: Target, verb: Sequence[str], arguments: Sequence[str]) -> str:
     """Run Go in the target's module, and return its output."""
-    command = ["go", *verb, "-mod=readonly", f"-modfile={target.modfile}", *arguments]
+    command = ["go", *verb, "-mod=readonly", *arguments]
     environment = {**os.environ, "CGO_ENABLED": "1" if target.name in WITH_C else "0"}
     return subprocess.check_output(command, cwd=HERE / target.module, env=environment, text=True)
 
@@ -193,7 +159,7 @@ def _go(target: Target, verb: Sequence[str], arguments: Sequence[str]) -> str:
 def _inputs_digest(target: Target) -> str:
     """A digest of the repository's files that the binary depends on. go.sum pins the others."""
     module = HERE / target.module
-    files = [module / target.modfile, (module / target.modfile).with_suffix(".sum")]
+    files = [module / "go.mod", module / "go.sum"]
     if target.package.startswith("."):
         files += sorted((module / target.package).rglob("*.go"))
     digest = hashlib.sha256(f"{target}\n{_go_version()}".encode())

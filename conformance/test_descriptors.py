@@ -1,6 +1,6 @@
 """kvshim's messages and services equal etcd's: the same names, numbers, types and signatures.
 
-`cmd/descriptors` prints the declarations in the Go modules of etcd 3.7.3. `ours()` reads the same
+`cmd/descriptors` prints the declarations in the Go modules of etcd 3.7.5. `ours()` reads the same
 facts from the generated Python messages. Only `NOT_SPOKEN` lists differences, with reasons.
 """
 

@@ -91,7 +91,7 @@ def test_keys_only_lists_and_renewals_give_every_figure(
     assert all(value > 0 for value in outcome.figures.values())
 
 
-@pytest.mark.nightly(part="kubernetes-1.38")
+@pytest.mark.nightly(part="conformance")
 @pytest.mark.timeout(1800)
 def test_reads_and_kubectl_apply_give_every_figure(contender: Contender, tmp_path: Path) -> None:
     (outcome,) = waits.waits(SMALL, [contender], tmp_path)
@@ -100,7 +100,7 @@ def test_reads_and_kubectl_apply_give_every_figure(contender: Contender, tmp_pat
     assert all(value > 0 for value in outcome.figures.values())
 
 
-@pytest.mark.nightly(part="kubernetes-1.38")
+@pytest.mark.nightly(part="conformance")
 @pytest.mark.timeout(1800)
 def test_price_of_early_progress_gives_every_figure(tmp_path: Path) -> None:
     (outcome,) = progress.progress(

@@ -30,7 +30,7 @@ def progress(scale: Scale, contenders: Sequence[Contender], directory: Path) -> 
 
 
 def _figures(scale: Scale, contender: Contender, members: int, home: Path) -> Figures:
-    program = api_server_program(scale)
+    program = api_server_program()
     with (
         running(contender, members, home) as store,
         control_plane(store, home, scale.progress_nodes, api_server=program) as plane,

@@ -24,8 +24,6 @@ from conformance.kubernetes import controllers
 from conformance.kubernetes.apiserver import ApiServer, Endpoints
 from conformance.kubernetes.client import ApiClient, Object
 
-API_SERVERS = {37: "kube-apiserver", 38: "kube-apiserver-1.38"}
-FIRST_WITH_CACHED_GETS = 38
 READS_PER_SECOND = 15
 READERS = 5
 """They take turns. A single client would send late after a slow response, and then wait longer."""
@@ -36,12 +34,10 @@ CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 
 
-def api_server_program(scale: Scale) -> Path:
-    """Build the chosen kube-apiserver, unless it is up to date."""
-    if (name := API_SERVERS.get(scale.api_server_minor)) is None:
-        raise LoadError("--api-server-minor must be 37 or 38")
-    build.build(build.TARGETS[name])
-    return build.binary(name)
+def api_server_program() -> Path:
+    """Build kube-apiserver, unless it is up to date."""
+    build.build(build.TARGETS["kube-apiserver"])
+    return build.binary("kube-apiserver")
 
 
 def waits(scale: Scale, contenders: Sequence[Contender], directory: Path) -> list[Outcome]:
@@ -78,7 +74,7 @@ def _waits_of_three(scale: Scale, contender: Contender, home: Path) -> Outcome:
 def _api_server(
     scale: Scale, contender: Contender, members: int, home: Path
 ) -> Iterator[ApiServer]:
-    program = api_server_program(scale)
+    program = api_server_program()
     with running(contender, members, home) as store, ExitStack() as stack:
         apiserver = ApiServer(
             Endpoints(store.client_urls, store.tls),
@@ -148,7 +144,7 @@ def _reads(scale: Scale, apiserver: ApiServer, revisions: Sequence[int]) -> dict
     cached = apiserver.metric_sum(
         "apiserver_watch_cache_consistent_read_total", resource="configmaps", fallback="false"
     )
-    expected = 2 * count if scale.api_server_minor >= FIRST_WITH_CACHED_GETS else count
+    expected = 2 * count
     if cached < expected:
         raise LoadError(f"the watch cache served only {cached:.0f} of {expected} reads")
     return times

@@ -106,4 +106,4 @@ def test_etcdctl_alarm_of_a_full_store(make_pair: MakePair):
 
 
 def test_etcdctl_version(pair: Pair):
-    assert "etcdctl version: 3.7.3" in pair.run("version").stdout
+    assert "etcdctl version: 3.7.5" in pair.run("version").stdout

@@ -12,15 +12,15 @@ from pathlib import Path
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
-from conformance.build import TESTED_KUBERNETES, binary
+from conformance.build import KUBERNETES_VERSION, binary
 from conformance.kubernetes.client import ApiClient, ApiError
 from tests.support.certs import CertFiles, write_certs
 from tests.support.datastore import Datastore
 from tests.support.ports import free_ports
 from tests.support.process import START_SECONDS_MAX, Server, ServerError
 
-PROGRAM = binary(f"kube-apiserver{TESTED_KUBERNETES.suffix}")
-VERSION = f"v{TESTED_KUBERNETES.version}"
+PROGRAM = binary("kube-apiserver")
+VERSION = f"v{KUBERNETES_VERSION}"
 
 STOP_SECONDS_MAX = 30.0
 

@@ -5,7 +5,6 @@ import sqlite3
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from conformance.build import TESTED_MINOR
 from conformance.kubernetes.apiserver import ApiServer
 from conformance.kubernetes.client import ApiError
 from conformance.kubernetes.objects import config_map, config_maps
@@ -16,10 +15,8 @@ from tests.support.waiting import wait_until
 MAPS = config_maps("default")
 DATA = {"db": "host-4"}
 SECONDS_MAX = 120
-GETS_FROM_THE_STORE = (
-    [] if TESTED_MINOR == "1.37" else ["--feature-gates=ConsistentGetFromCache=false"]
-)
-"""From 1.38 the cache answers a get, so nothing would read the flipped value before a scrub."""
+GETS_FROM_THE_STORE = ["--feature-gates=ConsistentGetFromCache=false"]
+"""Otherwise the cache answers a get, and nothing would read the flipped value before a scrub."""
 
 
 def test_apiserver_lists_again_after_a_repair(tmp_path: Path) -> None:

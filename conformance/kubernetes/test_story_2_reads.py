@@ -216,7 +216,7 @@ def test_watches_from_a_compacted_revision_are_refused(
 
 
 def test_apiserver_reports_no_unexpected_failures(cluster: Cluster) -> None:
-    # From 1.38, it also counts a transaction whose comparison is false, as a Conflict.
+    # It also counts a transaction whose comparison is false, as a Conflict.
     samples = cluster.apiserver.samples("etcd_request_errors_total")
     failed = [s for s in samples if s.value and s.labels.get("reason") != "Conflict"]
 

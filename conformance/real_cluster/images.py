@@ -41,7 +41,7 @@ def write_archive(target: Path, kubernetes: Path, pause: Path, busybox: Path) ->
         listed += [
             _image(archive, [PAUSE, *SKIPPED_ADDONS], {"pause": pause}, entrypoint=["/pause"]),
             _image(archive, ["localhost/busybox:1"], {"bin/busybox": busybox}, links=applets),
-            _image(archive, ["localhost/real/etcd:3.7.3"], etcd),
+            _image(archive, ["localhost/real/etcd:3.7.5"], etcd),
         ]
         _add(archive, json.dumps(listed).encode(), "manifest.json")
 

@@ -17,7 +17,7 @@ REAL_ETCD = """
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 etcd:
-  local: {imageRepository: localhost/real, imageTag: 3.7.3}
+  local: {imageRepository: localhost/real, imageTag: 3.7.5}
 """
 
 CLUSTER = {

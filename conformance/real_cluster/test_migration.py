@@ -61,7 +61,7 @@ def migrate_back(lab):
     first, *others = lab.nodes
     image = first.follow("migration-back-configure").split()[-1]
     for node in lab.nodes:  # in place of a pull
-        node.run(f"ctr -n k8s.io images tag localhost/real/etcd:3.7.3 {image}")
+        node.run(f"ctr -n k8s.io images tag localhost/real/etcd:3.7.5 {image}")
     stop_with_snapshot(lab)
     first.follow("migration-back-restore")
     first.follow("migration-start")

@@ -24,7 +24,7 @@ import (
 
 // TestCacher runs the suites on an API server's watch cache, which is fed by the datastore.
 func TestCacher(t *testing.T) {
-	for _, each := range slices.Concat(cachedObjects, cachedLists(), cachedWatches, cachedOfVersion) {
+	for _, each := range slices.Concat(cachedObjects, cachedLists(), cachedWatches) {
 		t.Run(each.name, func(t *testing.T) {
 			each.gates.set(t)
 			rig := newRig(t, each.need, "/registry")
@@ -47,7 +47,7 @@ func TestCacher(t *testing.T) {
 
 type keyFunction func(prefix string, object runtime.Object) (string, error)
 
-// keyOfEitherScope suits pods with and without a namespace, which 1.38 gets from the cache by key.
+// keyOfEitherScope suits pods with and without a namespace, which a get takes from the cache by key.
 func keyOfEitherScope(prefix string, object runtime.Object) (string, error) {
 	if object.(*example.Pod).Namespace == "" {
 		return apistorage.NoNamespaceKeyFunc(prefix, object)
@@ -138,7 +138,27 @@ func (s settled) Create(ctx context.Context, key string, object, out runtime.Obj
 func unchecked(context.Context, *testing.T, string) {}
 func uncounted(*testing.T, uint64, uint64)          {}
 
+var (
+	getsFromCache = gates{features.ConsistentGetFromCache: true}
+	getsFromStore = gates{features.ConsistentGetFromCache: false}
+)
+
+// UnderlyingStorage lets a suite write past the cache.
+func (r *rig) UnderlyingStorage() apistorage.Interface { return r.store }
+
+func cachedGet(t *testing.T, r *rig) { suites.RunTestGet(r.ctx, t, r, r.increase) }
+
+func cachedOptimisticConcurrency(t *testing.T, r *rig) {
+	suites.RunTestOptimisticConcurrency(r.ctx, t, r, true, r.client.Kubernetes.(*suites.KubernetesRecorder))
+}
+
 var cachedObjects = []suite{
+	{name: "Get/ConsistentGetFromCache=true", need: fresh, gates: getsFromCache, run: cachedGet},
+	{name: "Get/ConsistentGetFromCache=false", need: fresh, gates: getsFromStore, run: cachedGet},
+	{name: "OptimisticConcurrency/ConsistentGetFromCache=true", gates: getsFromCache, run: cachedOptimisticConcurrency},
+	{name: "OptimisticConcurrency/ConsistentGetFromCache=false", gates: getsFromStore, run: cachedOptimisticConcurrency},
+	{name: "DeleteOnce", run: func(t *testing.T, r *rig) { suites.RunTestDeleteOnce(r.ctx, t, r, r.prefix, r.codec) }},
+	{name: "UpdateOnce", run: func(t *testing.T, r *rig) { suites.RunTestUpdateOnce(r.ctx, t, r, r.prefix, r.codec) }},
 	{name: "Create", run: func(t *testing.T, r *rig) { suites.RunTestCreate(r.ctx, t, r, unchecked) }},
 	{name: "CreateWithTTL", run: func(t *testing.T, r *rig) { suites.RunTestCreateWithTTL(r.ctx, t, r) }},
 	{name: "CreateWithKeyExist", run: func(t *testing.T, r *rig) { suites.RunTestCreateWithKeyExist(r.ctx, t, r) }},
@@ -222,6 +242,12 @@ func cachedLists() []suite {
 }
 
 var cachedWatches = []suite{
+	{name: "WatchDeleteEventObjectHaveLatestRV", run: func(t *testing.T, r *rig) {
+		suites.RunTestWatchDeleteEventObjectHaveLatestRV(r.ctx, t, r, true, false, nil)
+	}},
+	{name: "WatchMultiKeyTransaction", need: fresh, run: func(t *testing.T, r *rig) {
+		suites.RunTestWatchMultiKeyTransaction(r.ctx, t, r, r.client.Client)
+	}},
 	{name: "Watch", run: func(t *testing.T, r *rig) { suites.RunTestWatch(r.ctx, t, r) }},
 	{name: "NamespaceScopedWatch", run: func(t *testing.T, r *rig) { suites.RunTestNamespaceScopedWatch(r.ctx, t, r) }},
 	{name: "DeleteTriggerWatch", run: func(t *testing.T, r *rig) { suites.RunTestDeleteTriggerWatch(r.ctx, t, r) }},

@@ -1,6 +1,6 @@
 """The section of docs/dev/suites.md about Kubernetes' storage tests, from the last run's logs.
 
-`python -m conformance.storage.page` writes it, and with TEST_KUBERNETES=1.38 that release's.
+`python -m conformance.storage.page` writes it.
 """
 
 import re
@@ -9,10 +9,11 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from conformance import manual
-from conformance.build import TARGETS, TESTED_KUBERNETES, TESTED_MINOR
+from conformance.build import KUBERNETES_VERSION, TARGETS
+from kvshim.base.version import ETCD_VERSION
 from tests.support.datastore import BUILD_DIR, Kind
 
-SUITES = TARGETS[f"storage-suites{TESTED_KUBERNETES.suffix}"]
+SUITES = TARGETS["storage-suites"]
 LOGS = BUILD_DIR / f"{SUITES.name}-logs"
 
 ENDED = re.compile(r"^ {4}--- (PASS|FAIL|SKIP): (\S+) \(", re.M)
@@ -24,6 +25,8 @@ Verdicts = dict[str, str]
 
 NOT_ON_THE_CACHE = {
     "RunTestWatchFromZero": "compacts within the cache's unexported history",
+    "RunTestWatchResync": "compacts within the cache's unexported history",
+    "RunTestWatchWithoutPrevKVReverseError": "not written for a cache",
     "RunTestListInconsistentContinuation": "not written for a cache",
     "RunTestListResourceVersionMatch": "not written for a cache",
     "RunTestGuaranteedUpdate": "changes the transformer of the underlying storage",
@@ -39,41 +42,19 @@ NOT_ON_THE_CACHE = {
 }
 """Suites that do not run on the cache, with reasons. All suites run on the storage itself."""
 
-NOT_ON_THE_CACHE_OF_138 = {
-    "RunTestWatchResync": "compacts within the cache's unexported history",
-    "RunTestWatchWithoutPrevKVReverseError": "not written for a cache",
-}
+TITLE = "## Kubernetes' tests of its storage\n"
 
-TITLE = {
-    "1.37": "## Kubernetes' tests of its storage\n",
-    "1.38": "## Kubernetes 1.38\n",
-}[TESTED_MINOR]
-
-INTRODUCTION = {
-    "1.37": """
+INTRODUCTION = f"""
 `make conformance` runs the suites that `k8s.io/apiserver/pkg/storage/testing` exports, at the
-version of kube-apiserver 1.37.2 ([conformance/storage](../../conformance/storage)). It fails if the
-results differ from this section.
-""",
-    "1.38": """
-`make test-all PART=kubernetes-1.38` runs [conformance/kubernetes](../../conformance/kubernetes) on
-kube-apiserver 1.38.0-rc.0, and the storage suites of `k8s.io/apiserver` 0.38.0. It also reads
-compressed objects with `kvshim show`, and copies a running node's data directory with kubeadm's
-function. `TEST_KUBERNETES=1.38` selects the same
-programs for a plain `pytest`.
-""",
-}[TESTED_MINOR]
+version of kube-apiserver {KUBERNETES_VERSION} ([conformance/storage](../../conformance/storage)).
+It fails if the results differ from this section.
+"""
 
 TABLE = """
-| Kubernetes' suites for | pass on etcd 3.7.3 | pass on kvshim |
+| Kubernetes' suites for | pass on etcd {etcd} | pass on kvshim |
 |---|---|---|
 {passed}
 """
-
-
-def not_on_the_cache() -> dict[str, str]:
-    """The suites of the tested release that do not run on the cache, with reasons."""
-    return NOT_ON_THE_CACHE | (NOT_ON_THE_CACHE_OF_138 if TESTED_MINOR == "1.38" else {})
 
 
 def log_of(kind: Kind) -> Path:
@@ -89,7 +70,7 @@ def verdicts(log: Path) -> Verdicts:
 
 def section(results: Mapping[Kind, Verdicts]) -> str:
     """The title and all below it."""
-    table = TABLE.format(passed="\n".join(_rows(results)))
+    table = TABLE.format(etcd=ETCD_VERSION, passed="\n".join(_rows(results)))
     return TITLE + INTRODUCTION + table + "\n".join(_left_out()) + "\n"
 
 
@@ -108,10 +89,9 @@ def _rows(results: Mapping[Kind, Verdicts]) -> Iterator[str]:
 def _left_out() -> Iterator[str]:
     """A line for each reason."""
     suites = defaultdict(list)
-    is_138 = TESTED_MINOR == "1.38"
-    for suite, why in (NOT_ON_THE_CACHE_OF_138 if is_138 else NOT_ON_THE_CACHE).items():
+    for suite, why in NOT_ON_THE_CACHE.items():
         suites[why].append(f"`{suite}`")
-    yield f"\nNot run against the watch cache{', besides those above' if is_138 else ''}:\n"
+    yield "\nNot run against the watch cache:\n"
     for why, names in suites.items():
         yield f"- {', '.join(names)}: {why}"
 

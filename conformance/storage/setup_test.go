@@ -54,7 +54,7 @@ type rig struct {
 	// store is the storage itself, under cached if that stands before it.
 	store  apistorage.Interface
 	cached *cacher.Cacher
-	// From 1.38, the storage reads a pod's name from its key, which has no namespace if clusterScoped.
+	// The storage reads a pod's name from its key, which has no namespace if clusterScoped.
 	// That fails with keyError, if it is set.
 	clusterScoped bool
 	keyError      error
@@ -254,4 +254,18 @@ func corrupt() error {
 	_, _, err := etcd3.WithCorruptObjErrorHandlingTransformer(failing).
 		TransformFromStorage(context.Background(), nil, nil)
 	return err
+}
+
+func (r *rig) newStore(compactor etcd3.Compactor, leases etcd3.LeaseManagerConfig) (apistorage.Interface, func(), error) {
+	store, err := etcd3.New(r.client, compactor, r.codec, newPod, newPodList, r.identify, r.prefix,
+		"/pods/", pods, r.transformer, leases, etcd3.NewDefaultDecoder(r.codec, versioner), versioner)
+	return store, store.Close, err
+}
+
+// identify names a deleted pod by its key, for a watch that does not ask for previous values.
+func (r *rig) identify(key string) (name, namespace string, err error) {
+	if r.keyError != nil {
+		return "", "", r.keyError
+	}
+	return storagetesting.PodReverseKeyFunc("/pods/", !r.clusterScoped)(key)
 }

@@ -4,6 +4,7 @@
 package storage
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -52,7 +53,7 @@ func (g gates) set(t *testing.T) {
 
 // TestStore runs them on the storage itself.
 func TestStore(t *testing.T) {
-	for _, each := range slices.Concat(objects, lists(), watches(), ofVersion) {
+	for _, each := range slices.Concat(objects, lists(), watches()) {
 		t.Run(each.name, func(t *testing.T) {
 			each.gates.set(t)
 			each.run(t, newRig(t, each.need, ""))
@@ -63,6 +64,12 @@ func TestStore(t *testing.T) {
 var pods = schema.GroupResource{Resource: "pods"}
 
 var objects = []suite{
+	{name: "Get", need: fresh, run: func(t *testing.T, r *rig) { suites.RunTestGet(r.ctx, t, r, r.increase) }},
+	{name: "DeleteOnce", run: func(t *testing.T, r *rig) { suites.RunTestDeleteOnce(r.ctx, t, r, r.prefix, r.codec) }},
+	{name: "UpdateOnce", run: func(t *testing.T, r *rig) { suites.RunTestUpdateOnce(r.ctx, t, r, r.prefix, r.codec) }},
+	{name: "OptimisticConcurrency", run: func(t *testing.T, r *rig) {
+		suites.RunTestOptimisticConcurrency(r.ctx, t, r, false, r.client.Kubernetes.(*suites.KubernetesRecorder))
+	}},
 	{name: "Create", run: func(t *testing.T, r *rig) { suites.RunTestCreate(r.ctx, t, r, r.stored) }},
 	{name: "CreateWithTTL", run: func(t *testing.T, r *rig) { suites.RunTestCreateWithTTL(r.ctx, t, r) }},
 	{name: "CreateWithKeyExist", run: func(t *testing.T, r *rig) { suites.RunTestCreateWithKeyExist(r.ctx, t, r) }},
@@ -175,8 +182,33 @@ func lists() []suite {
 	return all
 }
 
+func watchWithoutPrevKV(t *testing.T, r *rig) {
+	recorder := suites.NewWatchRecorder(r.client.Watcher)
+	r.client.Watcher = recorder
+	suites.RunTestWatchDeleteEventObjectHaveLatestRV(r.ctx, t, r, !r.clusterScoped, true, recorder)
+}
+
 func watches() []suite {
 	all := []suite{
+		{name: "WatchDeleteEventObjectHaveLatestRV", run: func(t *testing.T, r *rig) {
+			suites.RunTestWatchDeleteEventObjectHaveLatestRV(r.ctx, t, r, true, false, nil)
+		}},
+		// These two count watches, and with snapshots the compactor has one of its own.
+		{name: "WatchWithoutPrevKV", gates: noSnapshots, run: watchWithoutPrevKV},
+		{name: "WatchWithoutPrevKVClusterScoped", gates: noSnapshots, run: func(t *testing.T, r *rig) {
+			r.clusterScoped = true
+			watchWithoutPrevKV(t, r)
+		}},
+		{name: "WatchWithoutPrevKVReverseError", run: func(t *testing.T, r *rig) {
+			r.keyError = errors.New("told to fail")
+			suites.RunTestWatchWithoutPrevKVReverseError(r.ctx, t, r, r.keyError)
+		}},
+		{name: "WatchMultiKeyTransaction", need: fresh, run: func(t *testing.T, r *rig) {
+			suites.RunTestWatchMultiKeyTransaction(r.ctx, t, r, r.client.Client)
+		}},
+		{name: "WatchResync", need: fresh, run: func(t *testing.T, r *rig) {
+			suites.RunTestWatchResync(r.ctx, t, r, false, false, r.compact, nil, nil)
+		}},
 		{name: "Watch", run: func(t *testing.T, r *rig) { suites.RunTestWatch(r.ctx, t, r) }},
 		{name: "ClusterScopedWatch", run: func(t *testing.T, r *rig) { suites.RunTestClusterScopedWatch(r.ctx, t, r) }},
 		{name: "NamespaceScopedWatch", run: func(t *testing.T, r *rig) { suites.RunTestNamespaceScopedWatch(r.ctx, t, r) }},

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 
-from conformance.build import TARGETS, TESTED_MINOR, binary, build, sources_of
+from conformance.build import TARGETS, binary, build, sources_of
 from conformance.storage.page import (
     LOGS,
+    NOT_ON_THE_CACHE,
     SUITES,
     Verdicts,
     log_of,
-    not_on_the_cache,
     section,
     shown,
     verdicts,
@@ -80,9 +80,7 @@ def test_kubernetes_storage_suite_passes(
 
 
 def test_kubernetes_storage_page_shows_the_results(runs: dict[Kind, Verdicts]):
-    assert shown() == section(runs), (
-        f"run: TEST_KUBERNETES={TESTED_MINOR} python -m conformance.storage.page"
-    )
+    assert shown() == section(runs), "run: python -m conformance.storage.page"
 
 
 def test_kubernetes_storage_suites_are_all_driven(record_property: Recorder):
@@ -92,10 +90,8 @@ def test_kubernetes_storage_suites_are_all_driven(record_property: Recorder):
     exported = {name for source in sources for name in EXPORTED.findall(source.read_text())}
     assert len(exported) > 50
     assert exported - called_on("store") == ONLY_ON_THE_CACHE
-    assert exported - called_on("cacher") == not_on_the_cache().keys()
+    assert exported - called_on("cacher") == NOT_ON_THE_CACHE.keys()
 
 
 def called_on(layer: str) -> set[str]:
-    here = Path(__file__).resolve().parent
-    files = (f"{layer}_test.go", f"{layer}_{TESTED_MINOR.replace('.', '')}_test.go")
-    return {name for file in files for name in CALLED.findall((here / file).read_text())}
+    return set(CALLED.findall(Path(__file__).with_name(f"{layer}_test.go").read_text()))

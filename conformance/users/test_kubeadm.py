@@ -42,7 +42,7 @@ nodeRegistration: {{name: {name}, criSocket: "unix:///run/none.sock"}}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
-kubernetesVersion: v1.37.2
+kubernetesVersion: v1.38.0
 certificatesDir: {directory}/pki
 etcd:
   local:
@@ -115,7 +115,7 @@ class Node(Server):
         self.kubeadm(*self.change("reset-etcd", others))
 
     def change(self, command: str, others: list[Node]) -> list[str]:
-        """Arguments for the program in conformance/kubeadm, which adds to kubeadm's commands."""
+        """Arguments for the program in conformance/kubernetes/cmd/kubeadm, which adds commands."""
         config = f"{self.directory}/kubeadm.yaml"
         return [command, config, str(self.directory), *(other.endpoint for other in others)]
 

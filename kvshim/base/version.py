@@ -4,7 +4,7 @@ from kvshim import __version__
 
 KVSHIM_VERSION = __version__
 
-ETCD_VERSION = "3.7.3"
+ETCD_VERSION = "3.7.5"
 """The version of etcd that `Status` and `/version` report (docs/dev/COMPATIBILITY.md)."""
 
 FORMAT_VERSION = 10

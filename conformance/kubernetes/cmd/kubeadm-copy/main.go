@@ -1,5 +1,3 @@
-//go:build kubernetes_1.38
-
 // Command kubeadm-copy copies a directory with the function that `kubeadm upgrade` uses for the data
 // directory of the running etcd:
 //
