@@ -41,7 +41,7 @@ jobs:
       npm_config_cache: /var/cache/ci/npm
       MAVEN_OPTS: -Dmaven.repo.local=/var/cache/ci/maven
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the upgrade tests run earlier commits
           persist-credentials: false
@@ -55,24 +55,24 @@ jobs:
           apt-get -qq update
           apt-get -qq install --no-install-recommends -y python3-dev python3-venv maven zstd
 
-      - uses: actions/setup-java@v5
+      - uses: actions/setup-java@v6
         with:
           distribution: temurin
           java-version: "25"
 
       - id: go
-        uses: actions/setup-go@v6
+        uses: actions/setup-go@v7
         with:
           go-version: "1.27"
           check-latest: true # a go.mod may ask for a recent patch release
           cache: false
 
-      - uses: actions/setup-node@v5 # for Azurite, the emulator of Azure Blob Storage
+      - uses: actions/setup-node@v7 # for Azurite, the emulator of Azure Blob Storage
         with:
           node-version: "26"
           package-manager-cache: false
 
-      - uses: mamba-org/setup-micromamba@v2 # for other Pythons, SeaweedFS, rclone and Kubernetes
+      - uses: mamba-org/setup-micromamba@v3 # for other Pythons, SeaweedFS, rclone and Kubernetes
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
@@ -81,7 +81,7 @@ jobs:
 
       - id: caches
         name: Restore the download and Go build caches
-        uses: actions/cache/restore@v4
+        uses: actions/cache/restore@v6
         with:
           path: /var/cache/ci
           key: ci-go${{ steps.go.outputs.go-version }}-${{ hashFiles('requirements/*.txt', 'conformance/**/go.sum', 'conformance/**/pom.xml', 'conformance/**/package-lock.json') }}
@@ -93,7 +93,7 @@ jobs:
         run: sh -c "$COMMAND"
 
       - if: inputs.artifact != ''
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: ${{ inputs.artifact }}
           path: build/${{ inputs.artifact }}
@@ -101,7 +101,7 @@ jobs:
 
       - name: Save the caches
         if: inputs.save-caches && steps.caches.outputs.cache-hit != 'true'
-        uses: actions/cache/save@v4
+        uses: actions/cache/save@v6
         with:
           path: /var/cache/ci
           key: ${{ steps.caches.outputs.cache-primary-key }}

@@ -25,7 +25,7 @@ jobs:
       large: ${{ steps.list.outputs.large }}
       seed: ${{ steps.list.outputs.seed }} # "Re-run failed jobs" keeps it
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - id: list
