@@ -145,8 +145,6 @@ def messages_and_groups(
     messages: dict[str, list[Field]] = {}
 
     def add(name: str, above: tuple[str, ...]) -> None:
-        if name in above[:-1]:
-            sys.exit(f"{name} contains itself indirectly: the decoder would not limit its depth")
         if name in messages or name in above or name not in found:
             return
         folder, message = found[name]

@@ -91,7 +91,7 @@ class _Message:
     def __init__(self, name: str, rows: list[list[Any]]) -> None:
         self.name = name.rpartition(".")[2]
         self._rows = rows
-        self._contains_itself = any(row[2].rpartition(":")[2] == name for row in rows)
+        self._contains_itself = name in _types_within(rows)
 
     @cached_property
     def _parse(self) -> Callable[[bytes], Any]:
@@ -180,6 +180,15 @@ def _kind(api_version: str, kind: str) -> _Message:
 @cache
 def _message(name: str) -> _Message:
     return _Message(name, table().messages[name])
+
+
+def _types_within(rows: list[list[Any]]) -> set[str]:
+    """The types of these fields, and of all fields below them."""
+    found: set[str] = set()
+    while new := {row[2].rpartition(":")[2] for row in rows} - found:
+        found |= new
+        rows = [row for name in new for row in table().messages.get(name, ())]
+    return found
 
 
 def _field(number: int, name: str, kind: str, omit_zero: str = "") -> _Field:

@@ -30,7 +30,7 @@ class Resource:
 @dataclass(frozen=True, slots=True)
 class Table:
     kubernetes: str
-    """The version that the types are from, such as `1.37.2`."""
+    """The version that the types are from, such as `1.38.0`."""
     resources: dict[str, Resource]
     packages: dict[str, str]
     messages: dict[str, list[list[Any]]]

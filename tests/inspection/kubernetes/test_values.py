@@ -121,6 +121,13 @@ def nested_workload(depth):
     return envelope("scheduling.k8s.io/v1alpha3", "Workload", field(2, field(3, message)))
 
 
+def nested_review(depth):
+    message = b""
+    for _ in range(depth):
+        message = field(6, field(2, message))  # a decision holds named ones, which hold a decision
+    return envelope("authorization.k8s.io/v1", "SubjectAccessReview", field(3, field(5, message)))
+
+
 ODD_VALUES = [
     (b"", Format.TEXT),
     (b"10.0.0.1", Format.TEXT),
@@ -147,6 +154,8 @@ ODD_VALUES = [
     (nested_workload(5), Format.OBJECT),
     (nested_workload(200), Format.BYTES),
     (nested_workload(2000), Format.BYTES),
+    (nested_review(5), Format.OBJECT),
+    (nested_review(100), Format.BYTES),
     (b"k8s:enc:", Format.ENCRYPTED),
     (b"k8s:enc:aesgcm:v1:\x1b[2J:x", Format.ENCRYPTED),
 ]
