@@ -5,5 +5,5 @@ affects both equally, so the ratios of a run are more meaningful than its absolu
 
 `goals` lists the figures and their goals, and `measure` has one file per subject. `trial` is the
 context of one measurement, `runner` alternates between the servers, `figures` computes medians and
-verdicts, and `report` displays them. `ha` and `demo_ha` are separate commands.
+verdicts, and `report` displays them. `ha` is a separate command.
 """

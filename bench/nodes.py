@@ -1,7 +1,7 @@
 """Forms a cluster as users do, with `kvshim add-node` and `kvshim join`.
 
 All nodes run on loopback, each with its own directory and ports. A `Nodes` owns the processes that
-it starts, and stops each by its pid. Blocking; for demos and measurements.
+it starts, and stops each by its pid. Blocking; for measurements.
 """
 
 import subprocess

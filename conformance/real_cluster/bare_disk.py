@@ -9,6 +9,7 @@ import json
 import shutil
 import sys
 import tempfile
+from functools import partial
 from pathlib import Path
 
 import yaml
@@ -35,17 +36,19 @@ PROGRAMS = (
 )
 
 
-def bare_disk() -> Path:
+def bare_disk(*more_packages: str) -> Path:
     """From the cache, unless one of its inputs has changed."""
+    packages = ",".join((PACKAGES, *more_packages))
     inputs = [Path(__file__), *PROGRAMS, *(REPOSITORY / name for name in MODULES)]
     inputs += sorted(path for path in FILES.rglob("*") if path.is_file())
-    digest = hashlib.sha256(b"".join(map(Path.read_bytes, inputs))).hexdigest()[:12]
-    return host.cached(f"bare-disk-{digest}", _build) / "disk"
+    contents = packages.encode() + b"".join(map(Path.read_bytes, inputs))
+    digest = hashlib.sha256(contents).hexdigest()[:12]
+    return host.cached(f"bare-disk-{digest}", partial(_build, packages)) / "disk"
 
 
-def _build(into: Path) -> None:
-    digest = hashlib.sha256(PACKAGES.encode()).hexdigest()[:12]
-    debian = host.cached(f"debian-{digest}", _install_debian)
+def _build(packages: str, into: Path) -> None:
+    digest = hashlib.sha256(packages.encode()).hexdigest()[:12]
+    debian = host.cached(f"debian-{digest}", partial(_install_debian, packages))
     with tempfile.TemporaryDirectory(dir=into) as name:
         root = Path(name)
         host.run("tar", "-C", root, "--exclude=./dev/*", "-xf", debian / "root.tar")
@@ -54,8 +57,8 @@ def _build(into: Path) -> None:
         host.run("mkfs.ext4", "-q", "-d", root, into / "disk", "10G")
 
 
-def _install_debian(into: Path) -> None:
-    asked = ["--quiet", "--variant=apt", f"--include={PACKAGES}"]
+def _install_debian(packages: str, into: Path) -> None:
+    asked = ["--quiet", "--variant=apt", f"--include={packages}"]
     host.run("mmdebstrap", *asked, "bookworm", into / "root.tar")
 
 

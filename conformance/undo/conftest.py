@@ -12,7 +12,7 @@ from conformance.undo.shops import HERE, Shop, Tool, Twins
 from conformance.undo.simulated import Storage
 from kvshim.base.text import shell
 
-# The demo has compactions, on a control plane of its own.
+# test_compacted.py has compactions, on a control plane of its own.
 APISERVER_FLAGS = ("--etcd-compaction-interval=0", "--event-ttl=1h")
 
 

@@ -1,7 +1,6 @@
 """A control plane on one kvshim node with backups, and a shell to operate it.
 
-The API server encrypts Secrets. The Kubernetes node is simulated. Blocking code for tests and for
-`make demo-undo`.
+The API server encrypts Secrets. The Kubernetes node is simulated. Blocking code for tests.
 """
 
 import base64

@@ -8,7 +8,6 @@ from string import Template
 
 import pytest
 
-from bench import demo_undo
 from conformance.kubernetes.controllers import reconciling
 from conformance.undo.control_plane import SECONDS_MAX, ControlPlane, Terminal, commands
 from conformance.undo.shops import CLAIMS, HERE, MakeTwins, Shop, Tool, Twins, warnings
@@ -16,7 +15,7 @@ from conformance.undo.simulated import EMPTY, operate_databases
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(600)
-nightly = pytest.mark.nightly(part="undo")
+nightly = pytest.mark.nightly(part="users")
 
 KUBECTL = (Tool.CLIENT_SIDE, Tool.SERVER_SIDE)
 
@@ -406,8 +405,3 @@ def test_snapshot_of_one_lost_claim_and_one_in_use(
     if storage_class == "delete":
         expect_lost_data(twins, plan, "data-db-0")
     twins.require_same_future()
-
-
-@nightly
-def test_demo_undoes_a_compacted_deletion(tmp_path: Path):
-    demo_undo.demonstrate(tmp_path)

@@ -10,7 +10,7 @@ from conformance.undo.control_plane import Terminal, commands, control_plane
 from conformance.undo.shops import CLAIMS, MakeTwins, Shop, Tool, warnings
 from conformance.undo.simulated import VOLUMES
 
-pytestmark = [pytest.mark.timeout(600), pytest.mark.nightly(part="undo")]
+pytestmark = [pytest.mark.timeout(600), pytest.mark.nightly(part="users")]
 
 
 def core(kind: str, name: str, body: str) -> str:

@@ -1,4 +1,4 @@
-"""`make demo-undo`: a namespace is deleted under real controllers, and brought back.
+"""A namespace is deleted under real controllers, and brought back.
 
 kube-apiserver, kube-controller-manager and kube-scheduler run on one node with backups, and encrypt
 Secrets. The Kubernetes node is simulated. Once the deletion has been compacted away, `kvshim
@@ -10,9 +10,9 @@ import shutil
 import time
 from pathlib import Path
 
-from bench.demo import run_demo
+import pytest
+
 from conformance.kubernetes.client import ApiClient, Object
-from conformance.real_cluster import base_disk
 from conformance.undo.control_plane import SECONDS_MAX, Terminal, control_plane
 from tests.support.datastore import Datastore
 from tests.support.waiting import wait_until
@@ -46,7 +46,7 @@ def wait_running(api: ApiClient) -> None:
 
 
 def open_shop(terminal: Terminal, api: ApiClient) -> None:
-    shutil.copy(Path(__file__).with_suffix(".yaml"), terminal.directory / "cluster.yaml")
+    shutil.copy(Path(__file__).with_name("compacted.yaml"), terminal.directory / "cluster.yaml")
     terminal.run("kubectl apply -f cluster.yaml")
     wait_running(api)
     terminal.run("kubectl wait -n shop --for=condition=Complete job/migrate --timeout=120s")
@@ -97,13 +97,10 @@ def undo_the_deletion(terminal: Terminal, api: ApiClient, datastore: Datastore) 
     assert seconds < GOAL_SECONDS, f"the goal is {GOAL_SECONDS:g} s"
 
 
-def demonstrate(directory: Path) -> None:
-    print(f"Starting Kubernetes {base_disk.KUBERNETES} on kvshim.", flush=True)
-    with control_plane(directory) as plane:
+@pytest.mark.nightly(part="users")
+@pytest.mark.timeout(600)
+def test_undo_brings_back_a_compacted_deletion(tmp_path: Path):
+    with control_plane(tmp_path) as plane:
         open_shop(plane.terminal, plane.api)
         revert_a_change(plane.terminal, plane.api)
         undo_the_deletion(plane.terminal, plane.api, plane.datastore)
-
-
-if __name__ == "__main__":
-    run_demo("demo-undo", demonstrate)

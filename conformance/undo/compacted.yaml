@@ -1,4 +1,4 @@
-# The cluster of `make demo-undo`. The demo adds a Widget, and a ConfigMap that the Widget owns.
+# The cluster of test_compacted.py, which adds a Widget, and a ConfigMap that the Widget owns.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: widgets.example.com}
