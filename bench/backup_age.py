@@ -1,4 +1,4 @@
-"""Measures the cost of a long backup history: `make bench-backups` (bench/README.md).
+"""Measures the cost of a long backup history: `make bench-backup-age` (bench/README.md).
 
 One real node with 5,000 objects of 1 KiB resumes a day, a week and a year of backups, both in a
 folder and in a mock bucket served by this process. All times are CPU times.

@@ -1,7 +1,7 @@
 """Schedules the tests of these suites on pytest's workers (`--dist loadgroup`).
 
 Each file is a group, so that a worker starts its servers once, unless a test has its own mark
-`xdist_group`. The Makefile runs the tests marked `alone` separately, without workers.
+`xdist_group`. `.ci/tests` runs the tests marked `alone` separately, without workers.
 """
 
 from pathlib import Path

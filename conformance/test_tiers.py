@@ -1,12 +1,10 @@
-"""Each test runs in exactly one tier, by the commands that make would run.
+"""Each test runs in exactly one tier, by the commands that stubs receive from make.
 
 It is here because collecting conformance/ needs that folder's libraries.
 """
 
 import json
 import os
-import re
-import shlex
 import subprocess
 import sys
 from dataclasses import dataclass
@@ -14,7 +12,7 @@ from dataclasses import dataclass
 import pytest
 
 from conformance.scheduling import ON_REQUEST
-from tests.project.makefile import make
+from tests.project import stubbed
 from tests.support.datastore import REPOSITORY
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(600)]
@@ -47,11 +45,12 @@ class Run:
         return is_collected and self.marks in matching
 
 
-def runs_of(*targets):
-    commands = make("-nr", "STRICT_SKIPS=1", *targets)
+def runs_of(project, *command):
+    code, _ = stubbed.run(project, *command)
+    assert code == 0, command
     runs = []
-    for words in map(shlex.split, re.findall(r"-m pytest ([^;&\n]*)", commands)):
-        if "--collect-only" in words or "-k" in words:
+    for _, words in stubbed.pytest_calls(project):
+        if "-k" in words:
             continue
         paths = [word for word in words if word.startswith(("tests", "conformance"))]
         ignored = [word.partition("=")[2] for word in words if word.startswith("--ignore=")]
@@ -62,15 +61,17 @@ def runs_of(*targets):
 
 
 @pytest.fixture(scope="module")
-def tiers(tmp_path_factory):
-    """The tiers of each test. Parts may repeat any test, so only their own count."""
-    stages = " ".join(re.findall(r"(?m)^stage make (.*)", (REPOSITORY / ".ci/run").read_text()))
-    parts = runs_of(*(f"part/{part}" for part in make("test-parts").split()))
-    runs = {
-        "ci": runs_of(*(word for word in stages.split() if word[0].isalpha())),
-        "long": runs_of("test-long"),
-        "parts": [run for run in parts if "part=" in run.marks] + runs_of("part/users"),
+def runs(tmp_path_factory):
+    """The calls of pytest in each tier."""
+    commands = {"ci": ".ci/run", "long": "make test-long", "parts": "make test-all"}
+    return {
+        tier: runs_of(tmp_path_factory.mktemp(tier), *commands[tier].split()) for tier in commands
     }
+
+
+@pytest.fixture(scope="module")
+def tests(runs, tmp_path_factory):
+    """The expressions of marks that match each test."""
     listing = tmp_path_factory.mktemp("tiers") / "listing.json"
     tests = {}
     for arguments in (["tests"], ["conformance", *ON_REQUEST]):
@@ -82,14 +83,40 @@ def tiers(tmp_path_factory):
             check=True,
         )
         tests |= json.loads(listing.read_text())
+    return tests
+
+
+def selects_its_own(run):
+    return "part=" in run.marks or run.paths == (ON_REQUEST["--users"],)
+
+
+@pytest.fixture(scope="module")
+def tiers(runs, tests):
+    """The tiers of each test. Parts may repeat any test, so only their own count."""
+    own = runs | {"parts": list(filter(selects_its_own, runs["parts"]))}
     return {
-        test: [tier for tier in runs if any(run.takes(test, matching) for run in runs[tier])]
+        test: [tier for tier in own if any(run.takes(test, matching) for run in own[tier])]
         for test, matching in tests.items()
     }
 
 
 def test_each_test_runs_in_exactly_one_tier(tiers):
     assert {test: found for test, found in tiers.items() if len(found) != 1} == {}
+
+
+def test_parts_include_the_other_tiers(runs):
+    assert {*runs["ci"], *runs["long"]} <= set(runs["parts"])
+
+
+def test_each_call_of_pytest_in_a_part_finds_tests(runs, tests):
+    """A part need not have tests of both turns, with and without the mark `alone`."""
+    idle = [
+        run
+        for run in runs["parts"]
+        if not run.marks.endswith(" and alone")
+        and not any(run.takes(test, matching) for test, matching in tests.items())
+    ]
+    assert idle == []
 
 
 def test_ci_keeps_a_real_run_of_each_main_promise(tiers):

@@ -1,6 +1,6 @@
 """Generates kvshim/inspection/kubernetes/types.json from Kubernetes' Go modules.
 
-    python -m scripts.kubernetes_types            write the table (`make kubernetes-types`)
+    python -m scripts.kubernetes_types            write the table
     python -m scripts.kubernetes_types --check    exit 1 if the committed table is stale
 
 Needs Go, and grpcio-tools (a development dependency). conformance/kubernetes/go.mod pins the
@@ -218,7 +218,7 @@ def main() -> None:
     if not parser.parse_args().check:
         TABLE.write_text(generate())
     elif TABLE.read_text() != generate():
-        sys.exit(f"{TABLE.relative_to(ROOT)} is stale: run `make kubernetes-types`")
+        sys.exit(f"{TABLE.relative_to(ROOT)} is stale: run `python -m scripts.kubernetes_types`")
 
 
 if __name__ == "__main__":

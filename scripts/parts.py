@@ -1,314 +1,140 @@
-"""Runs the parts of `make test-all` and `make gate`, and records each one's latest result.
+"""Reads the table of parts, .ci/parts.toml: runs a part, lists them, and writes their page.
 
-The results are committed, so that every clone knows a failure. A part keeps its seed until it has
-passed with it. Logs stay in build/test-all. See docs/adr/0070-test-tiers.md.
-
-It needs only the standard library, and runs in the root of the checkout.
+It records no result: `scripts.gate` does. It needs only the standard library, and runs in the root
+of the checkout.
 """
 
 import argparse
-import json
 import os
+import re
 import shlex
-import shutil
-import subprocess
 import sys
-import time
-from collections import Counter
-from dataclasses import asdict, dataclass, replace
-from datetime import UTC, datetime
+import tomllib
+from collections.abc import Iterator
+from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 
-RESULTS = Path(".ci/results.json")
-FOLDER = Path("build/test-all")
-DIRTY = "-dirty"
-CLEARED = ("SUBJECT", "TESTS", "PYTEST_ADDOPTS", "OTHER_PYTHON", "PURE", "REAL_CLUSTER_RELEASE")
-"""These variables choose tests or programs, but a result stands for a whole part on its commit."""
-_TESTED_FILES = ("--", ".", f":!{RESULTS}")
+TABLE = Path(".ci/parts.toml")
+PAGE = Path("docs/dev/suites.md")
+COMPILED = "build/compiled/bin/kvshim"
 
 
 class PartsError(Exception):
     """The parts cannot run. The text says what to do."""
 
 
-class Outcome(StrEnum):
-    """How a part's latest finished run ended."""
+class Tier(StrEnum):
+    """What a release requires of a part."""
 
-    NOT_RUN = "not run"
-    FAILED = "failed"
-    PASSED = "passed"
+    COMMIT = "commit"
+    CODE = "code"
+    ROTATION = "rotation"
 
 
 @dataclass(frozen=True, slots=True)
-class Result:
-    """A part's latest finished run."""
+class Part:
+    """An entry of the table, whose first lines describe the fields."""
 
-    outcome: Outcome = Outcome.NOT_RUN
-    commit: str = ""
-    began: str = ""
-    seed: str = ""
-    strict_skips: bool = False
-    seconds: int = 0
-    unfinished_seed: str = ""
-    """The seed of a later run that was interrupted, perhaps after a test had failed."""
-
-    @property
-    def pending_seed(self) -> str:
-        """The seed that the part has yet to pass with, if any."""
-        return self.seed if self.outcome is Outcome.FAILED else self.unfinished_seed
+    name: str
+    run: list[str]
+    minutes: int = 0
+    about: str = ""
+    after: str = ""
+    tier: Tier = Tier.ROTATION
+    make: str = ""
+    cases: dict[str, str] = field(default_factory=dict)
+    debian: str = ""
+    large: bool = False
 
     @property
-    def has_passed(self) -> bool:
-        """Whether it passed, and no run was interrupted since."""
-        return self.outcome is Outcome.PASSED and not self.unfinished_seed
+    def is_in_gate(self) -> bool:
+        """Whether a release needs a pass."""
+        return self.tier is not Tier.ROTATION
+
+    @property
+    def run_names(self) -> list[str]:
+        """The names that have a mark and a result: one for each case, or else its own."""
+        return [f"{self.name}-{case}" for case in self.cases] or [self.name]
 
 
-def _git(*arguments: str) -> str:
-    """Empty outside a clone, or if a commit is unknown."""
-    return subprocess.getoutput(f"git {shlex.join(arguments)} 2> /dev/null")
+def table() -> list[Part]:
+    """All parts, in the order in which they run."""
+    return [
+        Part(name, tier=Tier(entry.pop("tier", Tier.ROTATION)), **entry)
+        for name, entry in tomllib.loads(TABLE.read_text()).items()
+    ]
 
 
-def uncommitted() -> str:
-    """The changed and untracked files besides the results, as `git status` lists them.
-
-    Empty outside a clone. Raises `PartsError` if git fails in a clone.
-    """
-    if not Path(".git").exists():
-        return ""
-    command = ["git", "status", "--porcelain", *_TESTED_FILES]
-    status = subprocess.run(command, capture_output=True, text=True, check=False)
-    if status.returncode:
-        raise PartsError(f"`git status` failed, so repair the clone:\n{status.stderr.rstrip()}")
-    return status.stdout.rstrip()
+def runs() -> dict[str, Part]:
+    """The part of each name that has a result."""
+    return {name: part for part in table() for name in part.run_names}
 
 
-def tested_commit() -> str:
-    """The last commit that changed more than the results, with `-dirty` if files have changed."""
-    commit = _git("rev-list", "-1", "HEAD", *_TESTED_FILES)
-    return commit[:12] + (DIRTY if uncommitted() or not commit else "")
+def expand(names: list[str]) -> list[str]:
+    """These names, with its cases in place of a part. Raises `PartsError` for an unknown one."""
+    known = {part.name: part.run_names for part in table()} | {name: [name] for name in runs()}
+    if unknown := [name for name in names if name not in known]:
+        raise PartsError(f"unknown part {unknown[0]!r}; choose from: {' '.join(known)}")
+    return [each for name in names for each in known[name]]
 
 
-def recorded() -> dict[str, Result]:
-    """All results by part. Raises `PartsError` if a file is damaged, as by a merge.
-
-    `git stash` or a checkout can drop a new failure from the file, so its copy counts too.
-    """
-    path = RESULTS
-    try:
-        saved = json.loads(path.read_bytes()) if path.exists() else {}
-        for path in FOLDER.glob("*.json"):
-            copy = json.loads(path.read_bytes())
-            entry = saved.get(path.stem, copy)
-            is_outdated = entry["began"] > copy["began"] and (
-                entry["seed"] == copy["seed"] or entry["outcome"] == Outcome.FAILED
-            )
-            if copy["outcome"] == Outcome.FAILED and not is_outdated:
-                copy.pop("skips", None)  # written by 0.6.0
-                saved[path.stem] = copy
-        path = RESULTS
-        return {part: Result(Outcome(each.pop("outcome")), **each) for part, each in saved.items()}
-    except (ValueError, TypeError, KeyError, AttributeError) as error:
-        raise PartsError(
-            f"{path} is invalid ({error}): correct it, and keep every failure"
-        ) from None
+def script(name: str) -> str:
+    """The script for bash that runs a part, or one of its cases."""
+    names = expand([name])
+    part = runs()[names[0]]
+    targets = part.make.split()
+    lines = [". .ci/tests", *(f"make {target} || exit" for target in targets)]
+    lines.append(f"export KVSHIM_PROGRAM={COMPILED if 'wheel' in targets else ''}")
+    for each in names:
+        lines.append("mark=" + shlex.quote(f'nightly(part="{each}")'))
+        for command in part.run:
+            lines += [f"echo {shlex.quote(f'--- {each}: {command}')}", f"{command} || failed=1"]
+    return "\n".join(["failed=0", *lines, "exit $failed"])
 
 
-def latest(part: str) -> Result:
-    """The part's result."""
-    return recorded().get(part, Result())
+def page() -> str:
+    """The page, with its two tables of parts brought up to date."""
+    gate = [part for part in table() if part.is_in_gate]
+    rotation = [part for part in table() if not part.is_in_gate]
+    tables = ("".join(_rows(parts)) for parts in (gate, rotation))
+    return re.sub(r"(?m)^\| part \|.*\n(\|.*\n)*", lambda _: next(tables), PAGE.read_text())
 
 
-def failed() -> list[str]:
-    """The parts that have failed on any commit, and not passed with that seed since."""
-    return [part for part, result in recorded().items() if result.outcome is Outcome.FAILED]
-
-
-def blocking_release(gate: list[str]) -> list[str]:
-    """The failed parts, and then those of the gate that lack a strict pass on this commit."""
-    commit = tested_commit()
-
-    def counts(part: str) -> bool:
-        result = latest(part)
-        is_current = result.commit == commit and not commit.endswith(DIRTY)
-        return is_current and result.has_passed and result.strict_skips
-
-    return list(dict.fromkeys([*failed(), *(part for part in gate if not counts(part))]))
-
-
-def _passed_at(part: str) -> tuple[bool, str]:
-    """Sorts a failed part first, and then those without a strict pass."""
-    result = latest(part)
-    return result.outcome is not Outcome.FAILED, result.began if result.strict_skips else ""
-
-
-def _record(part: str, result: Result) -> None:
-    results = sorted({**recorded(), part: result}.items())
-    lines = ",\n".join(f'"{name}": {json.dumps(asdict(each))}' for name, each in results)
-    RESULTS.parent.mkdir(exist_ok=True)
-    _write_whole(RESULTS, f"{{\n{lines}\n}}\n")
-    _write_whole(FOLDER / f"{part}.json", json.dumps(asdict(result)) + "\n")
-
-
-def _write_whole(path: Path, text: str) -> None:
-    """A kill leaves the old text or the new one."""
-    draft = path.with_suffix(".tmp")
-    draft.write_text(text)
-    draft.replace(path)
-
-
-def _why_not_cleared(failure: Result, commit: str) -> str:
-    """Why a pass on this commit does not show that the failure is fixed. Empty if it does."""
-    if commit.endswith(DIRTY):
-        return "files have changed. Commit them, and run the part again"
-    failed_commit = failure.commit.removesuffix(DIRTY)
-    branches = _git("branch", "--format=%(refname:short)", "--contains", failed_commit).split()
-    if branches and _git("rev-list", "-1", f"HEAD..{failed_commit}"):
-        return f"it is on {', '.join(branches)}. Fix it there, or delete an abandoned branch"
-    return ""
-
-
-def _run(make: str, part: str, fresh_seed: str) -> None:
-    before = latest(part)
-    has_failed = before.outcome is Outcome.FAILED
-    seed = before.pending_seed or fresh_seed
-    # Otherwise the test that failed might be skipped.
-    strict_skips = "1" if has_failed else os.environ.get("STRICT_SKIPS", "")
-    commit = tested_commit()
-    print(f"=== make test-all PART={part} SEED={seed}", flush=True)
-    if has_failed:
-        print("This is the seed that failed before.", flush=True)
-    elif before.unfinished_seed:
-        print("This is the seed of the run that was interrupted.", flush=True)
-    else:
-        _record(part, replace(before, unfinished_seed=seed))
-
-    began, since = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime()), time.monotonic()
-    variables = [f"SEED={seed}", f"STRICT_SKIPS={strict_skips}", f"TESTED_COMMIT={commit}"]
-    outcome = _make(make, part, [*variables, *(f"{name}=" for name in CLEARED)])
-    if tested_commit() != commit:
-        commit = commit.removesuffix(DIRTY) + DIRTY
-    seconds = round(time.monotonic() - since)
-    result = Result(outcome, commit, began, seed, bool(strict_skips), seconds)
-
-    if outcome is Outcome.FAILED:
-        shutil.copy(FOLDER / f"{part}.log", FOLDER / f"{part}.failed.log")
-    elif has_failed and (reason := _why_not_cleared(before, commit)):
-        print(f"This pass does not clear the failure: {reason}.")
-        result = before
-    _record(part, result)
-
-
-def _make(make: str, part: str, variables: list[str]) -> Outcome:
-    """Raises `KeyboardInterrupt` if a signal ends the run."""
-    skipped = (FOLDER / f"{part}.skips").absolute()
-    skipped.write_text("")
-    command = [make, "--no-print-directory", "-k", "-j", "1", f"part/{part}", *variables]
-    environment = {**os.environ, "TEST_SKIPS": str(skipped), "PYTHONUNBUFFERED": "1"}
-    with subprocess.Popen(["tee", "-i", FOLDER / f"{part}.log"], stdin=subprocess.PIPE) as log:
-        process = subprocess.Popen(command, env=environment, stdout=log.stdin, stderr=log.stdin)
-        try:
-            code = process.wait()
-        except KeyboardInterrupt:
-            process.wait()  # the tests got it too, and stop their servers
-            raise
-    if code < 0:
-        raise KeyboardInterrupt
-    return Outcome.PASSED if code == 0 else Outcome.FAILED
-
-
-def _age(began: str) -> str:
-    age = datetime.now(UTC) - datetime.fromisoformat(began)
-    return f"{age.days} days" if age.days > 1 else f"{age.total_seconds() / 3600:.0f} h"
-
-
-def _notes(part: str, result: Result) -> str:
-    skipped = FOLDER / f"{part}.skips"
-    notes = []
-    if result.began and not result.strict_skips:
-        skips = Counter(skipped.read_text().splitlines() if skipped.exists() else [])
-        notes = [*(f"{reason} ({count})" for reason, count in skips.items()), "not strict"]
-    if result.unfinished_seed:
-        notes.append(f"seed {result.unfinished_seed} is unfinished")
-    return "; ".join(notes)
-
-
-def _write_summary(parts: list[str], gate: list[str]) -> str:
-    rows = [["PART", "RESULT", "AGE", "MINUTES", "COMMIT", "SEED", "RUNS IN", "NOTES"]]
+def _rows(parts: list[Part]) -> Iterator[str]:
+    yield "| part | minutes | what it runs | run it after changing |\n|---|--:|---|---|\n"
     for part in parts:
-        result = latest(part)
-        times = [_age(result.began), f"{result.seconds / 60:.1f}"] if result.began else ["", ""]
-        tier = "gate" if part in gate else "rotation"
-        notes = _notes(part, result)
-        rows.append([part, result.outcome, *times, result.commit, result.seed, tier, notes])
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    lines = ["  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in rows]
-    lines += ["", f"The logs are in {FOLDER}. Commit {RESULTS} to keep the results."]
-    if failures := " ".join(failed()):
-        lines.append(f"Fix the failures, commit, and run: make test-all PART='{failures}'")
-    if blocking := " ".join(blocking_release(gate)):
-        lines.append(f"Before a release, `make gate` must still pass: {blocking}")
-    else:
-        lines.append(f"The gate has passed on {tested_commit()}.")
-    summary = "\n".join(lines) + "\n"
-    (FOLDER / "summary.txt").write_text(summary)
-    return summary
+        needs = f"; needs `{part.debian}`" if part.debian else ""
+        yield f"| `{part.name}` | {part.minutes} | {part.about}{needs} | {part.after} |\n"
+        for case, about in part.cases.items():
+            yield f"| `{part.name}-{case}` | | {about} | |\n"
 
 
-def _choose(names: list[str], parts: list[str], gate: list[str]) -> list[str]:
-    for part in failed():
-        if part not in parts:
-            raise PartsError(
-                f"{part} has failed, and is no longer a part: rename or delete its line in"
-                f" {RESULTS}, and delete {FOLDER / part}.json"
-            )
-    match names:
-        case ["gate"]:
-            return blocking_release(gate)
-        case ["oldest"]:
-            return [min((part for part in parts if part not in gate), key=_passed_at)]
-        case ["remaining"]:
-            return [part for part in parts if not latest(part).has_passed]
-    if unknown := [name for name in names if name not in parts]:
-        raise PartsError(f"unknown part {unknown[0]!r}; choose from: {' '.join(parts)}")
-    return names
-
-
-def main() -> int:
-    """Run the chosen parts, and print the results of all. Returns 1 unless the chosen passed."""
-    parser = argparse.ArgumentParser(prog="make test-all", usage="%(prog)s PART='NAME ...'")
-    parser.add_argument("--make", required=True)
-    parser.add_argument("--seed", type=int, required=True)
-    parser.add_argument("--given", action="store_true", help="run the seed after a pending one")
-    parser.add_argument("--all", type=str.split, required=True)
-    parser.add_argument("--gate", type=str.split, required=True)
-    action = parser.add_mutually_exclusive_group(required=True)
-    action.add_argument("--run", nargs="+", default=[], metavar="PART")
-    action.add_argument("--show", action="store_true")
+def main() -> None:
+    """Carry out one command."""
+    parser = argparse.ArgumentParser("python -m scripts.parts", description=__doc__)
+    commands = parser.add_subparsers(dest="command", required=True)
+    commands.add_parser("run", help="run a part, or one of its cases").add_argument("name")
+    listing = commands.add_parser("list", help="print the names that have a result")
+    listing.add_argument("only", nargs="?", choices=("gate", "large"))
+    commands.add_parser("debian-packages", help="print the packages that the parts need")
+    commands.add_parser("page", help=f"rewrite the tables in {PAGE}")
     options = parser.parse_args()
-    chosen = _choose(options.run, options.all, options.gate)
-    is_gate, seed = options.run == ["gate"], str(options.seed)
-
-    FOLDER.mkdir(parents=True, exist_ok=True)
-    try:
-        for part in chosen:
-            if is_gate and (changes := uncommitted()):
-                raise PartsError(f"the gate tests a commit, so commit or remove these:\n{changes}")
-            _run(options.make, part, seed)
-            if options.given and latest(part).has_passed and latest(part).seed != seed:
-                _run(options.make, part, seed)
-            _write_summary(options.all, options.gate)
-    except KeyboardInterrupt:
-        return 130
-    finally:
-        print(f"\n{_write_summary(options.all, options.gate)}", end="")
-    if is_gate and blocking_release(options.gate):
-        return 1
-    return 0 if all(latest(part).has_passed for part in chosen) else 1
+    match options.command:
+        case "run":
+            os.execvp("bash", ["bash", "-c", script(options.name)])
+        case "list":
+            for name, part in runs().items():
+                if {"gate": part.is_in_gate, "large": part.large, None: True}[options.only]:
+                    print(name)
+        case "debian-packages":
+            print(*sorted({package for part in table() for package in part.debian.split()}))
+        case "page":
+            PAGE.write_text(page())
 
 
 if __name__ == "__main__":
     try:
-        sys.exit(main())
+        main()
     except PartsError as error:
         sys.exit(str(error))

@@ -18,13 +18,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urljoin
 
-from scripts import parts, registry
+from scripts import gate, registry
+from scripts.parts import PartsError
 
 FILES = Path("build/release")
 CHECKSUMS = FILES / "SHA256SUMS"
 BUILT_COMMIT = FILES / "COMMIT"
-WHEELS_COMMIT = Path("build/pure/.commit")
-"""The commit from which the gate built the wheels. A new build removes the file."""
 REMOTE = "origin"
 STEPS = ("check", "test", "build", "tag", "publish", "push")
 
@@ -49,7 +48,7 @@ class Release:
 
 def check() -> Release:
     """The release that is checked out. It must be committed, dated, and the only one of its tag."""
-    if changes := parts.uncommitted():
+    if changes := gate.uncommitted():
         raise ReleaseError(f"commit or remove these changes first:\n{changes}")
     version = tomllib.loads(Path("pyproject.toml").read_text())["project"]["version"]
     heading, _, notes = Path("CHANGELOG.md").read_text().split("\n## ")[1].partition("\n\n")
@@ -62,7 +61,7 @@ def check() -> Release:
     if not _is_tagged(release):
         return release
     tagged = _output("git", "rev-list", "-1", release.tag)
-    if _output("git", "diff", "--name-only", tagged, "HEAD") == str(parts.RESULTS):
+    if _output("git", "diff", "--name-only", tagged, "HEAD") == str(gate.RESULTS):
         return Release(version, tagged, notes)
     if tagged != release.commit:
         raise ReleaseError(
@@ -83,8 +82,6 @@ def build(release: Release) -> None:
     if _is_tagged(release):
         _require_tagged_files(release)  # another build would not have the tag's checksums
         return
-    if _read(WHEELS_COMMIT) != parts.tested_commit():
-        shutil.rmtree(WHEELS_COMMIT.parent, ignore_errors=True)  # make misses a deleted source
     _run("make", "release")
     _require_unchanged(release)
     BUILT_COMMIT.write_text(f"{release.commit}\n")
@@ -160,15 +157,14 @@ def _require_unchanged(release: Release) -> None:
 
 
 def _require_no_failure() -> None:
-    if failed := " ".join(parts.failed()):
+    if failed := " ".join(gate.failed()):
         raise ReleaseError(
-            f"{parts.RESULTS} records a failure of: {failed}. Fix it, and run the step `test`"
+            f"{gate.RESULTS} records a failure of: {failed}. Fix it, and run the step `test`"
         )
 
 
 def _require_tested() -> None:
-    gate = _output("make", "-s", "--no-print-directory", "gate/parts").split()
-    if untested := parts.blocking_release(gate):
+    if untested := gate.blocking_release():
         raise ReleaseError(
             f"not passed on this commit with strict skips: {' '.join(untested)}."
             " Run the step `test`, or pass --tested-elsewhere"
@@ -225,7 +221,7 @@ def _output(*command: str) -> str:
 
 
 def _parse(arguments: list[str] | None) -> argparse.Namespace:
-    parser = argparse.ArgumentParser("python3 -m scripts.release", description=__doc__)
+    parser = argparse.ArgumentParser("python -m scripts.release", description=__doc__)
     parser.add_argument("steps", nargs="+", choices=STEPS)
     parser.add_argument(
         "--tested-elsewhere", action="store_true", help="tag without a recorded pass of the gate"
@@ -259,7 +255,7 @@ def main(arguments: list[str] | None = None) -> int:
                 case "push":
                     push(release, options.to)
             print(f"{step}: done for {release.tag} at {release.commit[:8]}", flush=True)
-    except (ReleaseError, parts.PartsError, OSError) as error:
+    except (ReleaseError, PartsError, OSError) as error:
         print(f"release: {error}", file=sys.stderr)
         return 1
     except subprocess.CalledProcessError as error:

@@ -1,7 +1,7 @@
 """Takes docs/ui.png, the manual's picture of `kvshim ui`: `python -m scripts.ui_picture`.
 
-The data is written by a real control plane with a simulated node. It needs what `make demo-undo`
-and `make test-all PART=browser` need, and Debian's pngquant and fonts-inter.
+The data is written by a real control plane with a simulated node. It needs what the part `users`
+needs, and Debian's pngquant and fonts-inter.
 """
 
 import subprocess

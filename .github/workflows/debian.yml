@@ -27,7 +27,7 @@ permissions:
 jobs:
   run:
     runs-on: ${{ inputs.runner }}
-    timeout-minutes: 150 # the longest part takes 70 minutes, and cold caches add to that
+    timeout-minutes: 150 # the longest part takes 45 minutes, and cold caches add to that
     container:
       image: buildpack-deps:bookworm # Debian 12 with git and gcc
       # Tests mount loop devices, which appear only in the host's /dev, and create network
@@ -72,7 +72,7 @@ jobs:
           node-version: "26"
           package-manager-cache: false
 
-      - uses: mamba-org/setup-micromamba@v3 # for other Pythons, SeaweedFS, rclone and Kubernetes
+      - uses: mamba-org/setup-micromamba@v3 # for the newest Python, SeaweedFS, rclone and Kubernetes
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none

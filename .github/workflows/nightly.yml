@@ -1,4 +1,4 @@
-# `make test-all`, one job for each of its parts. Some exceed a standard runner's memory or disk.
+# `make test-all`, one job for each part or case. Some exceed a standard runner's memory or disk.
 # Those run only if the repository's variable LARGE_RUNNER names a larger one.
 name: Nightly
 
@@ -28,22 +28,25 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       - id: list
         name: List the parts
         env:
           LARGE_RUNNER: ${{ vars.LARGE_RUNNER }}
           ONLY_GATE: ${{ inputs.gate }}
         run: |
-          parts=$(make -s test-parts)
+          parts=$(python -m scripts.parts list)
           seed=$(od -An -N3 -tu4 /dev/urandom)
           if [ "$ONLY_GATE" = true ]; then
-            parts=$(make -s gate/parts)
+            parts=$(python -m scripts.parts list gate)
             seed=0x${GITHUB_SHA:0:6}
           fi
           echo "seed=$((seed))" >> "$GITHUB_OUTPUT"
-          # ci.yml and release.yml have their own jobs for two parts.
-          names=$(jq -cn --arg parts "$parts" '[$parts | scan("\\S+")] - ["ci", "release"]')
-          large=$(echo "$names" | jq -c 'map(select(test("^(runaways$|real-cluster-)")))')
+          # ci.yml and release.yml have their own jobs for the part `ci`.
+          names=$(echo "$parts" | jq -cRn '[inputs] - ["ci"]')
+          large=$(python -m scripts.parts list large | jq -cRn --argjson names "$names" '[inputs | select(IN($names[]))]')
           if [ -z "$LARGE_RUNNER" ]; then
             echo "::warning::Not run, because LARGE_RUNNER is not set: $large"
             names=$(echo "$names" | jq -c --argjson large "$large" '. - $large')

@@ -9,7 +9,7 @@ on:
         type: boolean
         default: false
       large-parts-passed:
-        description: The part real-cluster-stacked-upgrade has passed elsewhere on this commit.
+        description: The part `upgrade` has passed elsewhere on this commit.
         type: boolean
         default: false
 
@@ -27,7 +27,10 @@ jobs:
         with:
           fetch-depth: 0 # for the tags
           persist-credentials: false
-      - run: python3 -m scripts.release check
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
+      - run: python -m scripts.release check
       - if: inputs.publish && !inputs.large-parts-passed && vars.LARGE_RUNNER == ''
         run: |
           echo "::error::Set LARGE_RUNNER, or run the large part elsewhere: see docs/dev/releasing.md"
@@ -51,7 +54,7 @@ jobs:
     with:
       command: >-
         .ci/install mmdebstrap gcc-aarch64-linux-gnu libc6-dev-arm64-cross
-        && python3 -m scripts.release build
+        && make setup && .venv/bin/python -m scripts.release build
       artifact: release
 
   publish:
@@ -65,6 +68,9 @@ jobs:
       - uses: actions/checkout@v7
         with:
           fetch-depth: 0
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       - uses: actions/download-artifact@v8
         with:
           name: release
@@ -74,7 +80,7 @@ jobs:
           GH_TOKEN: ${{ github.token }}
           GIT_COMMITTER_NAME: ${{ github.actor }}
           GIT_COMMITTER_EMAIL: ${{ github.actor_id }}+${{ github.actor }}@users.noreply.github.com
-        run: python3 -m scripts.release tag publish --tested-elsewhere
+        run: python -m scripts.release tag publish --tested-elsewhere
 
   push:
     needs: publish
@@ -88,6 +94,9 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       - uses: actions/download-artifact@v8
         with:
           name: release
@@ -100,4 +109,4 @@ jobs:
           : "${REGISTRY:?set this variable of the repository (docs/dev/releasing.md), and run this job again}"
           echo "$TOKEN" | podman login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin
           echo "$TOKEN" | helm registry login "$REGISTRY" --username "$GITHUB_ACTOR" --password-stdin
-          python3 -m scripts.release push --to "$REGISTRY/$GITHUB_REPOSITORY"
+          python -m scripts.release push --to "$REGISTRY/$GITHUB_REPOSITORY"

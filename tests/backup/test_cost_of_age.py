@@ -1,4 +1,4 @@
-"""Old backups cost the node nothing, by counts. `make bench-backups` measures the times."""
+"""Old backups cost the node nothing, by counts. `make bench-backup-age` measures the times."""
 
 import os
 import threading

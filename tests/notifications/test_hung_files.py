@@ -32,7 +32,7 @@ def test_hung_url_files_are_a_warning_until_the_share_is_mounted_afresh(tmp_path
             share.resume()  # Linux does not let a process exit while it closes a file there
 
 
-@pytest.mark.nightly(part="bad-days")
+@pytest.mark.nightly(part="clusters")
 @pytest.mark.parametrize("hung", ["urls", "ledger"])
 def test_hung_file_does_not_keep_a_refused_node_from_exiting(receiver, tmp_path, monkeypatch, hung):
     with Share(tmp_path) as share:

@@ -16,7 +16,7 @@ from tests.system.cluster.forks import forked_nodes, wait_for_choices
 from tests.system.cluster.repairs import CHANGE, change, give_up_the_value, lines, store_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
-nightly = pytest.mark.nightly(part="bad-days")
+nightly = pytest.mark.nightly(part="clusters")
 
 
 @pytest.fixture

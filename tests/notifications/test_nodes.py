@@ -21,7 +21,7 @@ from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster
 
 pytestmark = pytest.mark.long
-nightly = pytest.mark.nightly(part="bad-days")
+nightly = pytest.mark.nightly(part="clusters")
 
 
 def run(*command):

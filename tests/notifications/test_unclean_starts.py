@@ -19,7 +19,7 @@ from tests.support.postgres import find_programs
 from tests.support.verdicts import wait_for_verdict
 from tests.support.waiting import wait_until
 
-nightly = pytest.mark.nightly(part="bad-days")
+nightly = pytest.mark.nightly(part="clusters")
 CRASHED = MemberNote(running=True, unclean_starts=2)
 
 KILLED_WHILE_OPENING = """

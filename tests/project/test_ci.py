@@ -1,83 +1,18 @@
-"""`.ci/run` and the other tiers run their checks, and fail if any of them fails.
+"""`.ci/run` and the other tiers run their checks, and fail if any of them fails."""
 
-The real script and Makefile run in an empty project, in which every program is a stub.
-"""
-
-import os
 import re
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-STUB = """#!/bin/sh
-[ "$1" != scripts/parts.py ] || exec "$REAL_PYTHON" -S "$@"
-command="${0##*/} $*"
-echo "$command" >> commands
-echo "${TEST_SEED:-0}" >> seeds
-[ -z "$NICED" ] || echo "$command" >> niced
-case "$command" in $FAILING) echo "FAILED in $command"; exit "${CODE:-1}" ;; esac
-case "$command" in
-*"-m venv"*)
-    mkdir -p "$3/bin"
-    for name in python ruff mypy; do ln -sf "$STUB" "$3/bin/$name"; done ;;
-*"-m pytest"*) echo "needs root" >> "${TEST_SKIPS:-/dev/null}" ;;
-micromamba*) mkdir -p "${command##* }/bin"; ln -s "$STUB" "${command##* }/bin/python" ;;
-*"-m build"* | *"-m scripts.wheel"*) mkdir -p "${command##* }" ;;
-esac
-"""
-EMPTY_FILES = (
-    *("pyproject.toml", "kvshim/a.py", "pglog/a.py", "raft/a.py"),
-    *("tests/backup/test_a.py", "tests/cli/test_restore.py", "conformance/backup/test_b.py"),
-    *(f"requirements/{name}.txt" for name in ("conformance", "dev", "docs", "kvshim")),
-)
-COPIED = ("Makefile", ".ci/run", "scripts/parts.py")
-PROGRAMS = ("cc", "go", "java", "micromamba", "mvn", "node", "npm")
-STUBBED = (".ci/install", *(f"bin/{name}" for name in PROGRAMS))
+from tests.project.stubbed import pytest_calls, run
 
 pytestmark = [
     pytest.mark.long,
     pytest.mark.ci,
     pytest.mark.skipif(not shutil.which("make"), reason="needs make"),
 ]
-
-
-def run(project: Path, *command: str, failing: str = "") -> tuple[int, list[str]]:
-    """The exit code of a command in a new project, and the commands that the stubs received.
-
-    Commands that match the shell pattern `failing` fail. The output is kept in the file `output`.
-    """
-    stub = project / "bin" / "python"
-    for name in (*EMPTY_FILES, *STUBBED, *COPIED):
-        (project / name).parent.mkdir(parents=True, exist_ok=True)
-    for name in EMPTY_FILES:
-        (project / name).touch()
-    stub.write_text(STUB)
-    stub.chmod(0o755)
-    for name in STUBBED:
-        (project / name).symlink_to(stub)
-    (project / "bin" / "git").write_text('#!/bin/sh\n[ "$3" != HEAD ] || echo 1a2b3c\n')
-    (project / "bin" / "git").chmod(0o755)
-    for name in COPIED:
-        shutil.copy(ROOT / name, project / name)
-    environment = {
-        "PATH": f"{stub.parent}{os.pathsep}{os.environ['PATH']}",
-        "PYTHON": str(stub),
-        "REAL_PYTHON": sys.executable,
-        "STUB": str(stub),
-        "FAILING": failing,
-    }
-    # On a busy machine, a stub at the lowest priority may wait long for a core.
-    (project / "bin" / "nice").write_text('#!/bin/sh\nshift 2\nNICED=1 exec "$@"\n')
-    (project / "bin" / "nice").chmod(0o755)
-    ended = subprocess.run(
-        command, cwd=project, env=environment, capture_output=True, timeout=60, check=False
-    )
-    (project / "output").write_bytes(ended.stdout)
-    return ended.returncode, (project / "commands").read_text().splitlines()
 
 
 def checks(commands: list[str]) -> set[str]:
@@ -97,12 +32,15 @@ def test_ci_runs_make_test_and_the_longer_tests_that_are_marked_for_it(tmp_path:
     assert ["-m ci and " in line for line in longer] == [True] * 5
 
 
-def test_gate_runs_ci_and_make_test_long_and_builds_the_release(tmp_path: Path):
+def test_gate_runs_ci_builds_the_release_and_runs_its_other_parts(tmp_path: Path):
     _, in_ci = run(tmp_path / "ci", ".ci/run")
-    _, in_long = run(tmp_path / "long", "make", "test-long")
-    _, in_gate = run(tmp_path / "gate", "make", "gate", "SEED=7")
-    assert checks(in_ci + in_long) <= checks(in_gate)
-    assert any("--target 3.14-arm64" in line for line in in_gate)
+    code, in_gate = run(tmp_path / "gate", "make", "gate", "SEED=7")
+    assert code == 0
+    assert checks(in_ci) <= checks(in_gate)
+    assert any("scripts.deb arm64" in line for line in in_gate)
+    marks = dict.fromkeys(re.findall(r'part="(\w+)"', "".join(in_gate)))
+    assert list(marks) == ["packages", "upgrade", "simulation", "repairs"]
+    assert "real_cuts.many --cuts 100" in in_gate[-1]
     seeds = (tmp_path / "gate/seeds").read_text().split()
     assert seeds.count("0") >= len(checks(in_ci))
     assert seeds[-1] == "7"
@@ -142,14 +80,9 @@ def test_make_run_takes_the_compiled_build_only_while_it_is_current(tmp_path: Pa
 
 
 def test_make_compiles_only_the_wheels_that_a_package_needs(tmp_path: Path):
-    def compiled(*arguments: str) -> list[str]:
-        code, commands = run(tmp_path / "-".join(arguments), "make", *arguments)
-        assert code == 0
-        return [line.split()[-3] for line in commands if "scripts.wheel" in line]
-
-    assert compiled("deb", "ARCHITECTURE=arm64", "PYTHONS=3.13") == ["3.13-arm64"]
-    assert compiled("image", "ARCHITECTURE=arm64") == ["3.11-arm64"]
-    assert compiled("deb", "image", "PYTHONS=3.13", "PURE=1") == []
+    code, commands = run(tmp_path, "make", "deb", "image", "ARCHITECTURES=arm64")
+    assert code == 0
+    assert re.findall(r"scripts.wheel --architecture (\w+)", "".join(commands)) == ["arm64"]
 
 
 def test_ci_fails_if_any_check_fails(tmp_path: Path):
@@ -192,7 +125,7 @@ def test_ci_fixes_the_seed_and_keeps_timed_tests_from_workers_and_nice(tmp_path:
 
 def test_make_test_all_gives_all_parts_one_fresh_or_given_seed(tmp_path: Path):
     def seed_of(name: str, *arguments: str) -> str:
-        parts = "PART=seeds power-cuts python-3.12"
+        parts = "PART=seeds power-cuts sources"
         code, commands = run(tmp_path / name, "make", "test-all", parts, *arguments)
         (seed,) = set((tmp_path / name / "seeds").read_text().split())
         assert code == 0
@@ -218,18 +151,55 @@ def test_part_runs_both_turns_and_fails_with_either(tmp_path: Path, failing: str
     assert sum("-m pytest" in line for line in commands) == 2
 
 
-def test_make_test_all_keeps_results_and_continues_with_the_remaining_parts(tmp_path: Path):
-    make = "make test-all PARTS='simulation wheels debian'"
-    first = f"{make} PART='simulation wheels'; {make} -n; cp build/test-all/summary.txt first"
-    script = f"{first}; : > commands; FAILING= {make} PART=remaining"
+def test_part_runs_all_its_commands_and_fails_with_any(tmp_path: Path):
+    code, commands = run(tmp_path, "make", "part/pairs", failing="*pytest tests*")
+    assert code != 0
+    assert "conformance.pair seaweedfs --faults 20" in commands[-1]
 
-    code, commands = run(tmp_path, "sh", "-c", script, failing="*simulation*")
+
+def test_part_tests_nothing_after_a_failed_build(tmp_path: Path):
+    code, commands = run(tmp_path, "make", "part/repairs", failing="*scripts.wheel*")
+    assert code != 0
+    assert not [line for line in commands if "-m pytest" in line]
+
+
+def test_part_fails_if_its_mark_selects_no_test(tmp_path: Path):
+    assert run(tmp_path, "make", "part/repairs", "CODE=5", failing="*-m pytest*")[0] != 0
+
+
+@pytest.mark.parametrize(
+    ("part", "program"), [("repairs", "build/compiled/bin/kvshim"), ("sources", "")]
+)
+def test_part_tests_the_compiled_program_if_it_builds_it(tmp_path: Path, part: str, program: str):
+    assert run(tmp_path, "env", "KVSHIM_PROGRAM=other", "make", f"part/{part}")[0] == 0
+    assert {tested for tested, _ in pytest_calls(tmp_path)} == {program}
+
+
+def test_make_real_cluster_runs_all_stories_or_the_named_ones(tmp_path: Path):
+    def stories(name: str, *arguments: str) -> list[str]:
+        _, commands = run(tmp_path / name, "make", "real-cluster", *arguments)
+        return re.findall(r'part="real-cluster-(.*?)"', "".join(commands))
+
+    assert stories("two", "STORY=helm pair") == ["helm", "pair"]
+    assert stories("unknown", "STORY=heml") == []
+    assert {"stacked", "helm", "ansible"} < set(stories("all"))
+
+
+def test_make_test_all_keeps_results_and_continues_with_the_remaining_parts(tmp_path: Path):
+    (tmp_path / "three.toml").write_text(
+        "".join(f"[{name}]\nrun = ['pytest -m \"$mark\"']\n" for name in ("one", "two", "three"))
+    )
+    make = "make test-all"
+    first = f"{make} PART='one two'; {make} -n; cp build/test-all/summary.txt first"
+    script = f"cp three.toml .ci/parts.toml; {first}; : > commands; FAILING= {make} PART=remaining"
+
+    code, commands = run(tmp_path, "sh", "-c", script, failing='*part="one"*')
 
     rows = [re.split(r"  +", line) for line in (tmp_path / "first").read_text().splitlines()[1:4]]
     assert [row[1] for row in rows] == ["failed", "passed", "not run"]
     assert rows[1][-1] == "needs root (1); not strict"
     assert code == 0
-    assert re.findall(r'part="(\w+)"', "".join(commands)) == ["simulation", "debian"]
+    assert re.findall(r'part="(\w+)"', "".join(commands)) == ["one", "three"]
     kept = tmp_path / "build/test-all"
     assert (tmp_path / "output").read_text().endswith((kept / "summary.txt").read_text())
-    assert "-m pytest" in (kept / "wheels.log").read_text()
+    assert "pytest -m" in (kept / "two.log").read_text()

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import parts
+from scripts import gate
 from tests.project.throwaway_clone import COMMIT_A_CHANGE, enter_clone, shell
 
 pytestmark = [pytest.mark.long, pytest.mark.ci]
@@ -30,9 +30,13 @@ def make(arguments, also=""):
 
 
 def backdate(part, days):
-    results = json.loads(parts.RESULTS.read_text())
+    results = json.loads(gate.RESULTS.read_text())
     results[part]["began"] = (datetime.now(UTC) - timedelta(days)).strftime("%Y-%m-%dT%H:%MZ")
-    parts.RESULTS.write_text(json.dumps(results))
+    gate.RESULTS.write_text(json.dumps(results))
+
+
+def add_part(line):
+    shell(f"echo '{line}' >> .ci/parts.toml; git commit -qam part")
 
 
 def test_failed_seed_is_repeated_on_later_commits_and_in_a_fresh_clone(monkeypatch):
@@ -44,7 +48,7 @@ def test_failed_seed_is_repeated_on_later_commits_and_in_a_fresh_clone(monkeypat
     assert make("gate SEED=9", SEED_7_FAILS) == (False, "red ci one two")
 
     assert make("gate SEED=10") == (True, "red")
-    assert parts.latest("red").seed == "7"
+    assert gate.latest("red").seed == "7"
     assert make("test-all PART=red SEED=11", SEED_7_FAILS) == (True, "red")
 
 
@@ -52,13 +56,13 @@ def test_failed_seed_is_repeated_on_later_commits_and_in_a_fresh_clone(monkeypat
 def test_interrupted_run_keeps_its_seed_and_clears_no_result(kill):
     make("test-all PART=red SEED=7", "false")
     make("test-all PART=green SEED=1")
-    failure = parts.latest("red")
+    failure = gate.latest("red")
 
     assert make("test-all PART=red", kill) == (False, "red")
     assert make("test-all PART=green SEED=7", kill) == (False, "green")
 
-    assert parts.latest("red") == failure
-    assert parts.latest("green").outcome is parts.Outcome.PASSED
+    assert gate.latest("red") == failure
+    assert gate.latest("green").outcome is gate.Outcome.PASSED
     assert make("test-all PART=green SEED=8", SEED_7_FAILS) == (False, "green")
 
 
@@ -66,15 +70,15 @@ def test_failure_is_not_cleared_by_skips_a_selection_or_uncommitted_files():
     make("test-all PART=red", "false")
 
     make("test-all PART=red STRICT_SKIPS=", '[ -z "$STRICT_SKIPS" ]')
-    assert parts.failed() == ["red"]
+    assert gate.failed() == ["red"]
     make("test-all PART=red TESTS=a SUBJECT=b", '[ -n "$TESTS$SUBJECT" ]')
-    assert parts.failed() == ["red"]
+    assert gate.failed() == ["red"]
     Path("fix").touch()
     assert make("test-all PART=red") == (False, "red")
 
     shell(COMMIT_A_CHANGE)
-    shell(re.search("make test-all .*", (parts.FOLDER / "summary.txt").read_text())[0])
-    assert parts.failed() == []
+    shell(re.search("make test-all .*", (gate.FOLDER / "summary.txt").read_text())[0])
+    assert gate.failed() == []
 
 
 def test_failure_and_its_log_outlast_a_stash_and_a_pass_on_an_earlier_commit():
@@ -82,8 +86,8 @@ def test_failure_and_its_log_outlast_a_stash_and_a_pass_on_an_earlier_commit():
     make("test-all PART=red SEED=7", "echo the cause; false")
     shell("git stash -q; git checkout -q HEAD~1")
     assert make("test-all PART=red") == (False, "red")
-    assert "the cause" in (parts.FOLDER / "red.failed.log").read_text()
-    assert "failed" in parts.RESULTS.read_text()
+    assert "the cause" in (gate.FOLDER / "red.failed.log").read_text()
+    assert "failed" in gate.RESULTS.read_text()
 
     shell("git checkout -q main")
     assert make("gate", SEED_7_FAILS) == (False, "red ci one two")
@@ -101,13 +105,15 @@ def test_pass_beside_the_failed_branch_counts_only_once_that_is_deleted():
 @pytest.mark.parametrize(("seed", "failed"), [(7, []), (8, ["red"])])
 def test_later_pass_in_another_clone_clears_a_failure_only_with_its_seed(seed, failed):
     make("test-all PART=red SEED=7", "false")
-    shell(f"""sed -i 's/failed/passed/; s/"7"/"{seed}"/' {parts.RESULTS}""")
+    shell(f"""sed -i 's/failed/passed/; s/"7"/"{seed}"/' {gate.RESULTS}""")
     backdate("red", -1)
-    assert parts.failed() == failed
+    assert gate.failed() == failed
 
 
 def test_failure_of_a_removed_part_names_the_files_to_correct(capfd):
-    make("gate GATE=former", "false")
+    add_part("former = {run = []}")
+    make("test-all PART=former", "false")
+    shell("git revert --no-edit HEAD")
     capfd.readouterr()
     assert make("gate") == (False, "")
     results, copy = re.findall(r"\S+\.json", capfd.readouterr().err)
@@ -123,6 +129,48 @@ def test_gate_resumes_and_only_a_change_besides_the_results_needs_a_new_one():
     assert make("gate") == (True, "")
     shell(COMMIT_A_CHANGE)
     assert make("gate") == (True, "ci one two")
+
+
+@pytest.mark.parametrize(
+    ("path", "repeated"),
+    [
+        ("tests/test_a.py", "ci"),
+        ("conformance/go.mod", "ci"),
+        ("docs/picture.png", "ci"),
+        ("deploy/README.md", "ci"),
+        ("deploy/unit.service", "ci one two"),
+        ("kvshim/tests/a.py", "ci one two"),
+    ],
+)
+def test_change_of_only_tests_or_docs_repeats_only_the_parts_for_each_commit(path, repeated):
+    make("gate")
+    shell(f"mkdir -p $(dirname {path}); touch {path}; git add .; git commit -qm change")
+    assert make("gate") == (True, repeated)
+
+
+def test_change_of_docs_does_not_hide_an_earlier_change_of_code():
+    make("gate")
+    shell(f"{COMMIT_A_CHANGE}; echo >> CHANGELOG.md; git commit -qam docs")
+    assert make("gate") == (True, "ci one two")
+
+
+def test_gate_counts_no_pass_on_a_commit_that_the_clone_lacks():
+    make("gate")
+    shell(f"sed -i s/{gate.tested_commit()}/0123456789ab/ {gate.RESULTS}")
+    assert make("gate") == (True, "ci one two")
+
+
+def test_each_case_of_a_part_runs_singly_and_has_its_own_result():
+    add_part('story = {run = [], cases = {a = "", b = ""}}')
+    assert make("test-all PART=story FAILING=story-a") == (False, "story-a story-b")
+    assert gate.failed() == ["story-a"]
+    assert make("test-all PART=story-a") == (True, "story-a")
+
+
+def test_summary_asks_for_a_commit_of_the_results_at_most_daily():
+    assert f"Commit {gate.RESULTS}" not in shell("make test-all PART=red")
+    shell("GIT_COMMITTER_DATE=2020-01-01T00:00Z git commit -q --amend --no-edit")
+    assert f"Commit {gate.RESULTS}" in shell("make test-all PART=red")
 
 
 def test_gate_counts_no_run_during_which_files_changed():
@@ -141,7 +189,7 @@ def test_gate_tests_nothing_if_git_cannot_list_the_changes(capfd):
 def test_results_are_never_written_in_place():
     """A kill would leave half a file, which the next run refuses."""
     make("test-all PART=red", "false")
-    with parts.RESULTS.open() as results, (parts.FOLDER / "red.json").open() as copy:
+    with gate.RESULTS.open() as results, (gate.FOLDER / "red.json").open() as copy:
         assert make("test-all PART=red") == (True, "red")
         assert json.load(results)["red"]["outcome"] == json.load(copy)["outcome"] == "failed"
 
@@ -163,7 +211,7 @@ def test_gate_prints_the_age_of_a_rotating_result():
 
 
 def test_results_with_a_merge_conflict_are_refused_and_kept(capfd):
-    parts.RESULTS.write_text("<<<<<<< ours\n")
+    gate.RESULTS.write_text("<<<<<<< ours\n")
     assert make("test-all PART=red") == (False, "")
-    assert parts.RESULTS.read_text() == "<<<<<<< ours\n"
-    assert capfd.readouterr().err.startswith(str(parts.RESULTS))
+    assert gate.RESULTS.read_text() == "<<<<<<< ours\n"
+    assert capfd.readouterr().err.startswith(str(gate.RESULTS))

@@ -90,8 +90,9 @@ def test_the_index_of_decisions_has_every_page() -> None:
     assert linked == sorted(page.name for page in DOCS.glob("adr/0*.md"))
 
 
-def test_tests_that_the_makefile_runs_exist() -> None:
-    recipes = re.findall(r"\$\(PYTEST\) ([^\s,]+)(?: -k (\w+))?", (ROOT / "Makefile").read_text())
+def test_tests_that_the_parts_run_exist() -> None:
+    commands = "".join((ROOT / ".ci" / name).read_text() for name in ("tests", "parts.toml"))
+    recipes = re.findall(r"pytest ([^\s,]+)(?: -k (\w+))?", commands)
     assert recipes
     for path, keyword in recipes:
         if path.startswith(("tests", "conformance")):

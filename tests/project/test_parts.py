@@ -1,58 +1,31 @@
 """No target or part is lost. conformance/test_tiers.py checks the same for each test."""
 
-import ast
 import re
 
 import pytest
 
-from scripts.parts import recorded
+from scripts import gate, parts
 from tests.project.makefile import ROOT, make
 
-
-@pytest.fixture(scope="module")
-def recipes():
-    """The commands and targets of all parts, and of CI, which test_ci.py compares with these."""
-    parts = [f"part/{part}" for part in make("test-parts").split()]
-    return make("-nr", "--debug=b", "test", "test-long", "conformance", *parts)
+GATE_MINUTES_MAX = 90
 
 
-def test_every_nightly_test_belongs_to_a_part_that_runs_it(recipes):
-    run = set(re.findall(r"pytest (\w+) -m '(nightly\(.*?\))", recipes))
-    lost = [
-        f"{path}: {mark}"
-        for folder in ("tests", "conformance")
-        for path in (ROOT / folder).rglob("*.py")
-        for mark in re.findall(r"pytest\.mark\.(nightly(?:\(.*?\))?)", path.read_text())
-        if (folder, mark) not in run
-    ]
-    assert not lost, "\n".join(lost)
-
-
-def test_every_test_target_and_demo_runs_in_ci_or_in_a_part(recipes):
-    page = make("help-all")
-    section = page.partition("\nTest\n")[2].partition("\n\n")[0]
-    targets = {*re.findall(r"(?m)^  make (\S+)", section), *re.findall(r"make (demo-\S+)", page)}
-    run = set(re.findall(r"Must remake target [`'](\S+)'", recipes))
-    naming_parts = {"gate", "test-all", "test-oldest", "test-parts", "test-results", "real-cluster"}
-    assert targets - run == naming_parts
-
-
-def test_recorded_results_belong_to_parts(monkeypatch):
-    """A failure under a part's former name could never be cleared."""
+@pytest.fixture(autouse=True)
+def _in_root(monkeypatch):
     monkeypatch.chdir(ROOT)
-    assert set(recorded()) <= set(make("test-parts").split())
 
 
-def test_every_test_of_the_real_cluster_names_its_part():
-    """CI does not collect that folder, so a test without the mark would never run."""
-    lost = [
-        f"{path.name}: {node.name}"
-        for path in (ROOT / "conformance/real_cluster").rglob("test_*.py")
-        for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.FunctionDef) and node.name.startswith("test_")
-        if not any("part='real-cluster-" in ast.unparse(mark) for mark in node.decorator_list)
-    ]
-    assert lost == []
+def test_every_target_for_a_single_suite_runs_in_a_part():
+    section = make("help-all").partition("\nRun one suite for longer\n")[2].partition("\n\n")[0]
+    targets = set(re.findall(r"(?m)^  make (\S+)", section))
+    run = set(re.findall(r"\bmake ([a-z-]+)", parts.TABLE.read_text()))
+    assert targets
+    assert targets - run == set()
+
+
+def test_recorded_results_belong_to_parts():
+    """A failure under a part's former name could never be cleared."""
+    assert set(gate.recorded()) <= set(parts.runs())
 
 
 def test_no_test_file_is_outside_the_folders_that_pytest_is_given():
@@ -67,10 +40,12 @@ def test_part_pairs_has_all_nightly_tests_of_pairs():
 
 
 def test_suites_page_lists_the_parts():
-    tables = re.findall(r"(?s)\| part \| .*?\n\n", (ROOT / "docs/dev/suites.md").read_text())
-    gate, rotation = (re.findall(r"(?m)^\| `([a-z0-9.-]+)`", table) for table in tables)
-    assert gate == make("gate/parts").split()
-    assert gate + rotation == make("test-parts").split()
+    assert parts.PAGE.read_text() == parts.page(), "run: python -m scripts.parts page"
+    assert all(f"\n| `{name}` |" in parts.page() for name in parts.runs())
+
+
+def test_gate_fits_its_time():
+    assert sum(part.minutes for part in parts.table() if part.is_in_gate) <= GATE_MINUTES_MAX
 
 
 def test_help_fits_a_terminal_and_points_to_the_other_targets():

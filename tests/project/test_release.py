@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import parts, release
+from scripts import release
 from tests.project.throwaway_clone import COMMIT_A_CHANGE, enter_clone, shell
 
 pytestmark = [pytest.mark.long, pytest.mark.ci, pytest.mark.usefixtures("_clone")]
@@ -128,15 +128,6 @@ def test_results_can_be_committed_between_the_tag_and_publishing():
     shell("git commit -qam results")
     assert steps("publish") == 0
     assert shell("cat ../hub/files/COMMIT") == shell("git rev-parse HEAD~1")
-
-
-def test_release_reuses_only_the_wheels_that_the_gate_built_from_its_commit():
-    shell(f"mkdir -p build/pure; echo {parts.tested_commit()} > {release.WHEELS_COMMIT}")
-    assert steps("build") == 0
-    assert Path("build/pure").exists()
-    shell(COMMIT_A_CHANGE)
-    assert steps("build") == 0
-    assert not Path("build/pure").exists()
 
 
 def test_release_stays_a_draft_until_it_is_intact_and_then_never_changes(monkeypatch):

@@ -5,24 +5,29 @@ import subprocess
 import sys
 from pathlib import Path
 
-from scripts import parts
+from tests.project.makefile import ROOT
 
 COMMIT_A_CHANGE = "echo >> source; git add .; git commit -qm more"
 PROJECT = {
     ".gitignore": "build\n",
     ".ci/results.json": "{}\n",
+    ".ci/parts.toml": """
+ci = {tier = "commit", run = []}
+one = {tier = "code", run = []}
+two = {tier = "code", run = []}
+red = {run = []}
+green = {run = []}
+blue = {run = []}
+""",
     "pyproject.toml": '[project]\nversion = "1.2.0"\n',
     "CHANGELOG.md": "# Changelog\n\n## 1.2.0\n\nReleased on 2027-01-05.\n\n- [New](docs/a.md#b)\n"
     "\n## 1.1.0\n\n- Old\n",
     "Makefile": f"""
 SEED = 1
-GATE = ci one two
-RUN = '{sys.executable}' -S '{parts.__file__}' --make make --seed $(SEED)
-RUN += --all '$(GATE) red green blue' --gate '$(GATE)'
-gate/parts: ; @echo $(GATE)
-gate: ; STRICT_SKIPS=1 $(RUN) --run gate
-test-oldest: ; STRICT_SKIPS=1 $(RUN) --run oldest
-test-all: ; $(RUN) --run $(PART)
+RUN = PYTHONPATH='{ROOT}' '{sys.executable}' -BS -m scripts.gate --seed $(SEED)
+gate: ; STRICT_SKIPS=1 $(RUN) gate
+test-oldest: ; STRICT_SKIPS=1 $(RUN) oldest
+test-all: ; $(RUN) $(PART)
 part/%: ; echo $* >> build/ran && [ "$$FAILING" != $* ] && eval "$$ALSO"
 release: ; rm -rf build/release && mkdir -p build/release && echo $$$$ > build/release/kvshim.deb
 """,

@@ -1,4 +1,4 @@
-"""Writes which of the Makefile's selections take each test. A pytest plugin, for test_tiers.py.
+"""Writes which of the tiers' selections take each test. A pytest plugin, for test_tiers.py.
 
 It reads a JSON list of `-m` expressions from the file `$TEST_LISTING`, and replaces it by the
 expressions that match each collected test. Collecting once for each would take minutes.

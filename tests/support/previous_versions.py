@@ -76,7 +76,7 @@ def previous_version(directory: Path, commit: str = LAST_COMMIT) -> Previous:
     if not sources.exists():
         _unpack(commit, packages, sources)
     # -P keeps the working directory, which holds the present version, off the path.
-    python = (os.environ.get("PREVIOUS_PYTHON", sys.executable), "-P", "-c")
+    python = (sys.executable, "-P", "-c")
     paths = filter(None, (str(sources), os.environ.get("PYTHONPATH")))
     environment = {"PYTHONPATH": os.pathsep.join(paths)}
     *files, version = subprocess.run(

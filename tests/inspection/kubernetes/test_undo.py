@@ -1,4 +1,4 @@
-"""The rules by which objects become manifests. `make demo-undo` applies them to a real cluster."""
+"""The rules by which objects become manifests. conformance/undo applies them to a real cluster."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""The page in Chromium: `make test-all PART=browser`."""
+"""The page in Chromium: `make test-all PART=users`."""
 
 import asyncio
 import re
@@ -34,7 +34,7 @@ from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.nightly(part="browser"),
+    pytest.mark.nightly(part="users"),
     pytest.mark.skipif(CHROMIUM is None, reason="needs chromium"),
     pytest.mark.timeout(300),
 ]

@@ -1,6 +1,6 @@
 """Many nodes join by the printed line, get their roles and serve. Idle nodes cost little.
 
-`KVSHIM_MANY` is the number of nodes, nine by default. `make many` runs thirty.
+`KVSHIM_MANY` is the number of nodes, nine by default. The part `soaks` runs thirty.
 """
 
 import os

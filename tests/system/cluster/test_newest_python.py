@@ -1,4 +1,4 @@
-"""A smoke test on the newest Python. `make test-all` runs whole suites on each one."""
+"""A smoke test on the newest Python. All other tests run on that of `.python-version`."""
 
 import json
 from collections.abc import Iterator

@@ -37,7 +37,7 @@ def test_jobs_read_a_large_store_only_a_few_times():
 
 
 @needs_machine
-@pytest.mark.nightly(part="faults")
+@pytest.mark.nightly(part="clusters")
 def test_benchmark_runs_each_job(tmp_path):
     program = ColdProgram.named(str(KVSHIM))
     case = ColdCase(program, 4, changes_seconds=10, quiet_seconds=0.5, stores=tmp_path)

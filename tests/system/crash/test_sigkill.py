@@ -48,7 +48,7 @@ def write_until_killed(
 @pytest.mark.timeout(400)
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "kills", [KILLS, pytest.param(KILLS_LONG, marks=pytest.mark.nightly(part="faults"))]
+    "kills", [KILLS, pytest.param(KILLS_LONG, marks=pytest.mark.nightly(part="clusters"))]
 )
 def test_sigkill_at_random_moments_loses_no_acknowledged_write(
     tmp_path: Path, request: pytest.FixtureRequest, kills: int, seed: int

@@ -1,4 +1,4 @@
-"""The Ansible role agrees with kvshim; `make demo-install` runs it on machines."""
+"""The Ansible role agrees with kvshim; `make real-cluster STORY=ansible` runs it."""
 
 import json
 import shutil

@@ -20,7 +20,7 @@ from tests.support.waiting import wait_until
 from tests.system.deploy.systemd_container import OWN_ETC, VISIBLE, Container, booted
 
 pytestmark = [
-    pytest.mark.nightly(part="debian"),
+    pytest.mark.nightly(part="packages"),
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
 ]
 

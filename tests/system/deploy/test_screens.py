@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 from tests.system.deploy.systemd_container import OWN_ETC, VISIBLE, booted
 
 pytestmark = [
-    pytest.mark.nightly(part="debian"),
+    pytest.mark.nightly(part="packages"),
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
     pytest.mark.skipif(not ETCDCTL.exists(), reason="needs build/etcdctl"),
     pytest.mark.skipif(

@@ -1,4 +1,4 @@
-"""The files that `kvshim install-service` writes; `make demo-install` boots machines with them."""
+"""The files that `kvshim install-service` writes; `make real-cluster` boots machines with them."""
 
 import os
 import subprocess

@@ -143,7 +143,7 @@ def try_step(directory: Path, data: Path, kind: str, number: int) -> None:
 @pytest.mark.timeout(400)  # up to 41 starts, each with limits of its own
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "steps", [QUICK, pytest.param(LONG, marks=pytest.mark.nightly(part="faults"))]
+    "steps", [QUICK, pytest.param(LONG, marks=pytest.mark.nightly(part="clusters"))]
 )
 @pytest.mark.parametrize("kind", ["resources", "calls"])
 def test_node_with_a_planted_fault_serves_or_ends_with_a_reason(

@@ -1,6 +1,6 @@
 """However connections, streams and calls end, they leave no memory and no descriptor behind.
 
-`make soak-leaks` repeats them 100,000 times.
+The part `soaks` repeats them 100,000 times.
 """
 
 import itertools

@@ -11,4 +11,4 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if here in item.path.parents:
             item.add_marker(pytest.mark.timeout(300))
             if not item.get_closest_marker("long"):
-                item.add_marker(pytest.mark.nightly(part="bad-days"))
+                item.add_marker(pytest.mark.nightly(part="clusters"))

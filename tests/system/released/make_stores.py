@@ -1,4 +1,4 @@
-"""Makes a set of released stores with a commit's program: `make released-stores COMMIT=…`.
+"""Makes a set of released stores with a commit's program.
 
 The version that writes the data also says what it holds. Later versions must serve the same.
 """

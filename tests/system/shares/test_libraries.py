@@ -14,7 +14,7 @@ from tests.support.ports import free_ports
 from tests.support.waiting import wait_until
 from tests.system.cluster.joined_nodes import Node, wait_on_nodes
 
-pytestmark = [pytest.mark.nightly(part="faults"), needs_share]
+pytestmark = [pytest.mark.nightly(part="clusters"), needs_share]
 
 PROLOGUE = """
 import os, sys, threading

@@ -189,7 +189,7 @@ def test_backup_that_hangs_ends_when_the_share_is_mounted_afresh(share, new_node
 
 
 @pytest.mark.parametrize(
-    "hung", ["folder", pytest.param("key", marks=pytest.mark.nightly(part="faults"))]
+    "hung", ["folder", pytest.param("key", marks=pytest.mark.nightly(part="clusters"))]
 )
 def test_repair_gives_up_on_a_hung_share_and_works_afterwards(share, new_node, hung):
     node = new_node("one", *([key_flag(share)] if hung == "key" else []))

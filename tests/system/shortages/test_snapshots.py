@@ -17,7 +17,7 @@ from tests.system.shortages.work import KEYS, SECONDS_MAX, fill
 
 SIDES = [
     pytest.param("receiver", marks=pytest.mark.long),
-    pytest.param("sender", marks=pytest.mark.nightly(part="faults")),
+    pytest.param("sender", marks=pytest.mark.nightly(part="clusters")),
 ]
 
 

@@ -33,7 +33,7 @@ COMPACT_SECONDS_MAX = 40.0
 """Compaction spares revisions that unfinished responses read for 30 s."""
 
 
-@pytest.mark.nightly(part="faults")
+@pytest.mark.nightly(part="clusters")
 def test_stalled_clients_pin_no_wal_and_block_no_one(
     node: SoakNode, rng: random.Random, print_figures: Callable[[str], None]
 ) -> None:

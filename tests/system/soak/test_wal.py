@@ -74,7 +74,7 @@ def history_bytes(load: Load, seconds: float) -> float:
     return 2 * COMPACT_EVERY_SECONDS * puts_per_second * sum(VALUE_BYTES) / 2
 
 
-@pytest.mark.nightly(part="faults")
+@pytest.mark.nightly(part="clusters")
 def test_wal_and_memory_stay_flat_under_overlapping_lists_and_writes(
     node: SoakNode, soak_seconds: float, rng: random.Random, print_figures: Callable[[str], None]
 ) -> None:

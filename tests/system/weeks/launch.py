@@ -30,7 +30,7 @@ _LEADS_OUTSIDE = re.compile("_proxy$|^AWS_", re.IGNORECASE)
 
 def why_unavailable(variants: Collection[Variant] = ()) -> str:
     if Variant.BUCKET in variants and not S3_SERVER.exists():
-        return "needs gofakes3: run `make programs/weeks`, or search with VARIANTS=-bucket"
+        return "needs gofakes3: run `make programs/etcd`, or search with VARIANTS=-bucket"
     if missing := [name for name in PROGRAMS if not shutil.which(name)]:
         return f"needs {', '.join(missing)}"
     if Variant.POSTGRES in variants and find_programs() is None:

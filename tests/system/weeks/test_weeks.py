@@ -143,7 +143,7 @@ def test_week_with_auto_heals_a_lost_disk_without_a_command(tmp_path):
     assert "as advised" not in story
 
 
-@pytest.mark.nightly(part="planted-bugs")
+@pytest.mark.nightly(part="weeks")
 @pytest.mark.parametrize("name", BUGS)
 def test_week_finds_the_planted_bug(name, tmp_path):
     bug = BUGS[name]
@@ -152,7 +152,7 @@ def test_week_finds_the_planted_bug(name, tmp_path):
     assert bug.explains(result), story
 
 
-@pytest.mark.nightly(part="planted-bugs")
+@pytest.mark.nightly(part="weeks")
 @pytest.mark.parametrize("week", list(dict.fromkeys(bug.week for bug in BUGS.values())), ids=str)
 def test_week_is_clean_without_its_bug(week, tmp_path):
     result, story = decided(week, tmp_path, program=planted_program(tmp_path / "source", ()))
