@@ -73,7 +73,7 @@ class Join:
         joiner = nodes.prepared()
 
         def join() -> None:
-            nodes.add(first, joiner)
+            joiner.join(first)
             nodes.wait_voters(MEMBERS, JOIN_SECONDS_MAX)
 
         return self._measured(nodes.members, first, joiner, join)

@@ -5,7 +5,6 @@ it starts, and stops each by its pid. Blocking; for measurements.
 """
 
 import subprocess
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
@@ -13,12 +12,12 @@ from typing import Self
 
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import Kind
-from tests.support.launcher import as_words
 from tests.support.ports import free_ports
 from tests.support.process import StartError
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
+from tests.system.cluster.joined_nodes import JoiningMember
 from tests.system.cluster.member import Member
 
 COMMAND_SECONDS_MAX = 30.0
@@ -41,60 +40,34 @@ def kvshim(command: str, data_dir: Path, *arguments: str) -> str:
 
 
 @dataclass(slots=True)
-class JoinedMember(Member):
-    """A member that is started with `kvshim join <address>#<token>` first, and `kvshim` later."""
-
-    join_word: str = ""
-
-    def command(self, initial_cluster: str, state: str) -> list[str]:
-        """Return the command line. It includes the peer URLs only when the node joins."""
-        joining = ["join", self.join_word] if self.join_word else []
-        peers = [
-            f"--listen-peer-urls=https://127.0.0.1:{self.peer_port}",
-            f"--initial-advertise-peer-urls=https://127.0.0.1:{self.announced_port}",
-        ]
-        return [
-            str(KVSHIM),
-            *joining,
-            *as_words(self.usual_flags()),
-            *(peers if joining else ()),
-            *self.flags,
-        ]
-
-
-@dataclass(slots=True)
 class Nodes:
     """Nodes by name. The first one creates the cluster."""
 
     directory: Path
     members: list[Member] = field(default_factory=list)
-    flags: Sequence[str] = ()
-    """Flags passed to every node."""
 
     def found(self) -> Member:
         """Start a single-member cluster, and wait until it serves."""
         member = self.prepared()
         member.start("")
-        self._wait_serving(member)
+        wait_until(member.status, READY_SECONDS_MAX, self.log_tails)
         return member
 
-    def prepared(self) -> JoinedMember:
+    def prepared(self) -> JoiningMember:
         """Create the next node without starting it."""
         client, peer, metrics = free_ports(3)
         name = NAMES[len(self.members)]
-        directory = self.directory / name
-        member = JoinedMember(Kind.KVSHIM, name, directory, client, peer, peer, metrics, self.flags)
+        member = JoiningMember(
+            Kind.KVSHIM, name, self.directory / name, client, peer, peer, metrics
+        )
+        member.peer_scheme = "https"
         self.members.append(member)
         return member
 
-    def add(self, at: Member, member: JoinedMember | None = None) -> Member:
+    def add(self, at: Member) -> Member:
         """Add a node with `add-node` and `join`. It may still be copying the store on return."""
-        member = member or self.prepared()
-        address = f"127.0.0.1:{at.peer_port}"
-        joins_others = isinstance(at, JoinedMember) and at.join_word
-        line = kvshim("add-node", at.data_dir, *(() if joins_others else ("--address", address)))
-        member.join_word = line.split()[2]
-        member.start("")
+        member = self.prepared()
+        member.join(at)
         return member
 
     def wait_voters(self, count: int, seconds: float = READY_SECONDS_MAX) -> None:
@@ -122,27 +95,9 @@ class Nodes:
             answer = etcd.call("etcdserverpb.Cluster/MemberList", request, pb.MemberListResponse)
             return list(answer.members)
 
-    def leader(self) -> Member | None:
-        """Return the member that reports itself as leader."""
-        for member in self.members:
-            status = member.status()
-            if status is not None and status.leader == status.header.member_id:
-                return member
-        return None
-
-    def wait_leader(self, other_than: Member | None = None) -> Member:
-        def look() -> Member | None:
-            found = self.leader()
-            return None if found is other_than else found
-
-        return wait_until(look, READY_SECONDS_MAX, self.log_tails)
-
     def log_tails(self) -> str:
         """Return the last lines of every node's log."""
         return "\n".join(f"--- {member.name} ---\n{member.tail()}" for member in self.members)
-
-    def _wait_serving(self, member: Member) -> None:
-        wait_until(member.status, READY_SECONDS_MAX, self.log_tails)
 
     def __enter__(self) -> Self:
         return self

@@ -23,8 +23,8 @@ from conformance.users.patroni import (
     missing,
 )
 from tests.node.front_ends.conftest import FrontEnd
-from tests.node.front_ends.support import Writer
 from tests.support.datastore import Kind
+from tests.support.ledger import Writer
 from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster
 

@@ -11,8 +11,8 @@ import psycopg
 
 from kvshim.pb.etcd import rpc_pb2 as pb
 from pglog.database import Database
-from tests.node.front_ends.support import Writer
 from tests.support.grpc_client import EtcdClient
+from tests.support.ledger import Writer
 from tests.support.postgres import Postgres
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from tests.node.front_ends.conftest import Start
-from tests.node.front_ends.support import Writer
+from tests.support.ledger import Writer
 from tests.support.postgres import Postgres
 
 pytestmark = pytest.mark.ci

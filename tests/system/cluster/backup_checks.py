@@ -1,16 +1,12 @@
-"""For tests of real nodes' backups: a steady writer, and the commands that read them."""
+"""For tests of real nodes' backups: the commands that read them."""
 
 import json
 import subprocess
 import tempfile
-import threading
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
-
-import grpc
 
 from kvshim.base.errors import KvshimError
 from kvshim.cli.admin_options import node_at
@@ -19,43 +15,11 @@ from kvshim.store.mvcc.store import Store
 from tests.support.backups import content
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
-from tests.system.cluster.clients import client
 
 LOST_SECONDS_MAX = 10.0
 """Greatest loss of changes if the whole cluster is lost: docs/backups.md."""
 
 SECONDS_MAX = 60.0
-PACE_SECONDS = 0.02
-
-
-class Writer:
-    """Puts new values at a steady pace, at any target that answers. Notes the time of each."""
-
-    def __init__(self, targets: Callable[[], Sequence[str]], pace: float = PACE_SECONDS) -> None:
-        self._targets, self._pace = targets, pace
-        self._stop = threading.Event()
-        self.acknowledged: dict[bytes, float] = {}
-        self._thread = threading.Thread(target=self._run, daemon=True)
-        self._thread.start()
-
-    def stop(self) -> None:
-        self._stop.set()
-        self._thread.join(SECONDS_MAX)
-
-    def _run(self) -> None:
-        number = 0
-        while not self._stop.is_set() and (targets := self._targets()):
-            try:
-                with client(targets[number % len(targets)]) as etcd:
-                    for _ in range(20):
-                        number += 1
-                        key = b"/paced/%06d" % number
-                        etcd.put(key, b"value")
-                        self.acknowledged[key] = time.time()
-                        if self._stop.wait(self._pace):
-                            return
-            except grpc.RpcError:
-                self._stop.wait(self._pace)
 
 
 def kvshim(*arguments: object, code: int = 0, program: Sequence[object] = (KVSHIM,)) -> str:

@@ -18,6 +18,7 @@ from tests.support.ports import free_ports
 from tests.support.previous_versions import Previous
 from tests.support.program import KVSHIM
 from tests.support.waiting import Why, wait_until
+from tests.system.cluster.member import Member
 
 
 class Node(Launcher):
@@ -129,6 +130,26 @@ class TlsNode(Node):
         """Make a client certificate in `folder`. Returns the folder, and the command's output."""
         here = ("--into", str(folder), "--data-dir", str(self.data))
         return folder, command("certs", "client", *here, *flags)
+
+
+class JoiningMember(Member):
+    """A `Member` without flags for its peers. It needs `peer_scheme="https"`."""
+
+    def command(self, initial_cluster: str = "", state: str = "") -> list[str]:
+        return self.command_line(self.kind.binary, self.usual_flags())
+
+    def join(self, through: Member, *flags: str) -> None:
+        """Run the line that `kvshim add-node` prints with these flags, without waiting."""
+        address = f"--address={through.host}:{through.peer_port}"
+        line = command("add-node", address, f"--data-dir={through.data_dir}", *flags).split()
+        joins = [*line[1:3], *(word for word in line if word.startswith("--replace="))]
+        words = self.command()
+        at = words.index(f"--name={self.name}")
+        urls = [
+            f"--listen-peer-urls=https://{self.host}:{self.peer_port}",
+            f"--initial-advertise-peer-urls={self.peer_url}",
+        ]
+        self.spawn([*words[:at], *joins, *words[at:], *urls], self.environment)
 
 
 def join_all(first: Node, others: Sequence[Node]) -> None:

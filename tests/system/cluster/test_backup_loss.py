@@ -12,13 +12,13 @@ import pytest
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.backup.mock_s3 import URL, mock_s3
 from tests.support.datastore import PROMISED_STOP_SECONDS, Datastore, Kind
+from tests.support.ledger import Writer
 from tests.support.logs import require_no_traceback
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
 from tests.system.cluster.backup_checks import (
     LOST_SECONDS_MAX,
     SECONDS_MAX,
-    Writer,
     kvshim,
     listed,
     restored_keys,
@@ -92,7 +92,7 @@ def test_joined_cluster_has_one_timeline_and_loses_nothing_to_a_stop_or_10_s_wit
         node.send_signal(signal.SIGTERM)
     assert [node.wait_exit() for node in nodes.values()] == [0, 0, 0]
     assert time.monotonic() - began < PROMISED_STOP_SECONDS
-    writer.stop()
+    writer.end()
     assert not writer.acknowledged.keys() - restored_keys(place)
     (cluster,) = listed(place)
     assert (len(cluster["periods"]), cluster["missing"]) == (1, [])
@@ -105,12 +105,14 @@ def test_sender_that_dies_as_the_leader_loses_ten_seconds_at_most(
 ) -> None:
     writer = write_to(nodes)
     assert seconds_lost(nodes, place, writer, role="leader") <= LOST_SECONDS_MAX
-    writer.stop()
+    writer.end()
     assert len(list(place.glob("*/0*"))) == 1
 
 
 def write_to(nodes: dict[str, Node]) -> Writer:
-    return Writer(lambda: [f"127.0.0.1:{n.client}" for n in nodes.values() if n.running], 0.05)
+    writer = Writer(nodes.values(), pace_seconds=0.05)
+    writer.start()
+    return writer
 
 
 def seconds_lost(nodes: dict[str, Node], place: Path, writer: Writer, role: str) -> float:
@@ -133,7 +135,7 @@ def seconds_lost(nodes: dict[str, Node], place: Path, writer: Writer, role: str)
     lost_at = time.time()
     sender.start()
     found = restored_keys(then)
-    lost = lost_at - min(at for key, at in writer.acknowledged.copy().items() if key not in found)
+    lost = lost_at - min(at for key, at in writer.times.copy().items() if key not in found)
     print(f"the sender died as the {role}: {lost:.1f} s were lost")
     wait_on_nodes(lambda: sender.ask("KV/Range", pb.RangeRequest(key=b"-"), pb.RangeResponse), "")
     return lost

@@ -9,9 +9,10 @@ import pytest
 from kvshim.backup.layout.names import TimelineName
 from kvshim.cli.admin_options import node_at
 from tests.support.datastore import Datastore, Kind
+from tests.support.ledger import Writer
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
-from tests.system.cluster.backup_checks import LOST_SECONDS_MAX, SECONDS_MAX, Writer
+from tests.system.cluster.backup_checks import LOST_SECONDS_MAX, SECONDS_MAX
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster
 from tests.system.cluster.conftest import FormCluster
@@ -49,7 +50,8 @@ def test_backups_are_taken_over_and_lose_ten_seconds_at_most(
     place.mkdir()
     cluster = form(3, f"--backup-to={place}", "--backup-copy-interval=15s")
     cluster.wait_leader()
-    writer = Writer(lambda: [member.target for member in cluster.members if member.running])
+    writer = Writer(cluster.members, keys=b"/paced/%06d", pace_seconds=0.02)
+    writer.start()
     first = wait_until(lambda: sender(cluster), SECONDS_MAX, cluster.log_tails)
     assert first is not cluster.leader(), "the leader has more to do than others"
     first.kill()
@@ -60,7 +62,7 @@ def test_backups_are_taken_over_and_lose_ten_seconds_at_most(
         if member.running:
             member.kill()
     lost_at = time.time()
-    writer.stop()
+    writer.end()
     timelines = [TimelineName.parse(path.name) for path in place.glob("*/0*")]
     assert len(timelines) == 1, "the second one did not go on where the first one ended"
 
@@ -68,6 +70,6 @@ def test_backups_are_taken_over_and_lose_ten_seconds_at_most(
     assert "kvshim join 127.0.0.1:23801#" in said
     with Datastore(Kind.KVSHIM, tmp_path / "new") as node, client(node.target) as etcd:
         found = {pair.key for pair in etcd.list_prefix(b"/paced/").kvs}
-    missing = [at for key, at in writer.acknowledged.items() if key not in found]
+    missing = [at for key, at in writer.times.items() if key not in found]
     assert lost_at - min(missing, default=lost_at) <= LOST_SECONDS_MAX
     assert len(found) > 100

@@ -68,7 +68,7 @@ def _bad_page(fleet: Fleet) -> list[Service]:
     """A page in the middle of the store is erased, and a client tries to read it."""
     fleet.write(200)
     fleet.require_everything(_voters(fleet)[-1])
-    value = sorted(fleet.record.keys())[120].upper()
+    value = sorted(fleet.ledger.acknowledged)[120].upper()
 
     def damage(node: Service) -> None:
         (path,) = node.data_dir.glob("kv-*.db")
@@ -81,13 +81,13 @@ def _bad_page(fleet: Fleet) -> list[Service]:
     (node,) = _stopped(damage)(fleet)
     wait_until(node.status, SETTLE_SECONDS_MAX, node.tail)
     with suppress(grpc.RpcError):
-        fleet.clients.listed(node.target, serializable=True)
+        fleet.listing(node, serializable=True)
     return [node]
 
 
 def _changed_value(fleet: Fleet) -> list[Service]:
     """A value changes on the disk. Nobody reads it but the scrub (ADR 0008)."""
-    value = min(fleet.record.keys()).upper()
+    value = min(fleet.ledger.acknowledged).upper()
 
     def damage(node: Service) -> None:
         (path,) = node.data_dir.glob("kv-*.db")
@@ -125,13 +125,13 @@ def _old_images_of_all(fleet: Fleet) -> list[Service]:
     *majority, last = fleet.nodes
     for node in fleet.nodes:
         if node is not last:
-            kept = fleet.record.keys()
+            kept = set(fleet.ledger.acknowledged)
         _take_image(fleet, node)
     for node in fleet.nodes:
         node.kill()
         _put_image_back(node)
         node.unit = [flag for flag in node.unit if not flag.startswith("--backup")]
-    fleet.record.keep_only(kept)
+    fleet.ledger.keep_only(kept)
     for node in majority:
         node.launch()
     fleet.write(60)

@@ -4,6 +4,7 @@ A `Fleet` owns the processes, and remembers each acknowledged write and each com
 operator has typed. Called from the test's thread.
 """
 
+import itertools
 import os
 import shlex
 import subprocess
@@ -17,7 +18,10 @@ import grpc
 
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
+from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import Kind
+from tests.support.grpc_client import prefix_end
+from tests.support.ledger import Ledger
 from tests.support.logs import require_no_traceback
 from tests.support.ports import free_ports
 from tests.support.process import START_SECONDS_MAX, inherited_environment
@@ -25,10 +29,13 @@ from tests.support.program import KVSHIM
 from tests.support.receiver import Receiver
 from tests.support.terminal import terminal
 from tests.support.waiting import wait_until
+from tests.system.cluster.clients import client
 from tests.system.operators.service import Service
-from tests.system.operators.writer import Clients, Record
 
 SETTLE_SECONDS_MAX = 120.0
+PUT_SECONDS_MAX = 10.0
+LIST_SECONDS_MAX = 5.0
+PREFIX = b"/operators/"
 
 
 class Fault(AssertionError):
@@ -47,7 +54,8 @@ class Fleet:
     ) -> None:
         self.inbox = inbox
         self.backups = backups
-        self.clients, self.record = Clients(), Record()
+        self.ledger = Ledger()
+        self._numbers = itertools.count(1)
         self.typed: list[str] = []
         """The machine of each command."""
         self.nodes: list[Service] = []
@@ -58,8 +66,8 @@ class Fleet:
         backups.mkdir(exist_ok=True)
         flags = [f"--backup-to={backups}", "--backup-send-interval=1s", *inbox.flags("5s")]
         for name in "abcde"[:size]:
-            client, peer, metrics = free_ports(3)
-            node = Service(Kind.KVSHIM, name, directory / name, client, peer, peer, metrics)
+            port, peer, metrics = free_ports(3)
+            node = Service(Kind.KVSHIM, name, directory / name, port, peer, peer, metrics)
             node.program = program
             node.unit = [*node.own_flags, *flags]
             self.nodes.append(node)
@@ -146,26 +154,40 @@ class Fleet:
     # -- clients
 
     def write(self, count: int = 20, node: Service | None = None) -> None:
-        target = (node or self.running[0]).target
-        for _ in range(count):
-            promise = wait_until(
-                lambda: self.clients.put(target, self.record.new_key(), 10),
-                START_SECONDS_MAX,
-                lambda: Fault("no writes", self.describe()),
-                ignoring=grpc.RpcError,
+        def put() -> bool:
+            key = PREFIX + b"%07d" % next(self._numbers)
+            self.ledger.put(etcd, key, key.upper(), PUT_SECONDS_MAX)
+            return True
+
+        with client((node or self.running[0]).target) as etcd:
+            for _ in range(count):
+                wait_until(
+                    put,
+                    START_SECONDS_MAX,
+                    lambda: Fault("no writes", self.describe()),
+                    ignoring=grpc.RpcError,
+                )
+
+    def listing(self, node: Service, *, serializable: bool = False) -> pb.RangeResponse:
+        """All that clients have written. Raises `grpc.RpcError`."""
+        request = pb.RangeRequest(
+            key=PREFIX, range_end=prefix_end(PREFIX), serializable=serializable
+        )
+        with client(node.target) as etcd:
+            return etcd.call(
+                "etcdserverpb.KV/Range", request, pb.RangeResponse, timeout=LIST_SECONDS_MAX
             )
-            self.record.promised(promise)
 
     def require_everything(self, node: Service) -> None:
         """The node lists every acknowledged write, and takes another."""
-        (listed,) = wait_until(
-            lambda: [self.clients.listed(node.target, serializable=False)],
+        (listing,) = wait_until(
+            lambda: [self.listing(node)],
             START_SECONDS_MAX,
             lambda: Fault("no reads", self.describe()),
             ignoring=grpc.RpcError,
         )
-        if lost := self.record.missing(listed, self.record.keys()):
-            raise Fault("lost", f"{node.name} lacks {len(lost)} of {len(self.record.keys())}")
+        if lost := self.ledger.lost(listing):
+            raise Fault("lost", f"{node.name} lacks {len(lost)} of {len(self.ledger.acknowledged)}")
         self.write(1, node)
 
     def wait_backed_up(self) -> None:
@@ -199,7 +221,6 @@ def formed_fleet(
             fleet.form()
             yield fleet
         finally:
-            fleet.clients.close()
             for node in fleet.nodes:
                 node.kill()
     for node in fleet.nodes:

@@ -16,7 +16,7 @@ from tests.support.process import START_SECONDS_MAX
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import Cluster, NetworkKind
-from tests.system.cluster.joined_nodes import command
+from tests.system.cluster.joined_nodes import JoiningMember, command
 from tests.system.cluster.member import Member
 
 SECONDS_MAX = 60.0
@@ -85,14 +85,6 @@ class Pair(Cluster):
         wait_until(put, seconds, self.log_tails, ignoring=grpc.RpcError, every=0.1)
 
 
-class JoiningMember(Member):
-    """Has no flags for its peers."""
-
-    def command(self, initial_cluster: str = "", state: str = "") -> list[str]:
-        words = super().command(initial_cluster, state)
-        return [word for word in words if not word.startswith(("--initial-", "--listen-peer-"))]
-
-
 class JoinedPair(Pair):
     """Formed by `kvshim join`. Its network can be namespaces, but not proxies."""
 
@@ -105,15 +97,9 @@ class JoinedPair(Pair):
         wait_until(self._all_hold_data, SECONDS_MAX, self.log_tails, every=0.1)
         return self.wait_leader(everyone=True)
 
-    def join(self, member: Member, through: Member, *flags: str) -> None:
+    def join(self, member: JoiningMember, through: Member, *flags: str) -> None:
         """Run the line that `kvshim add-node` prints, and wait until the new member can write."""
-        address = f"--address={through.host}:{through.peer_port}"
-        line = command("add-node", address, *data_of(through), *flags).split()
-        joins = [*line[1:3], *(word for word in line if word.startswith("--replace="))]
-        words = member.command("", "")
-        at = words.index(f"--name={member.name}")
-        urls = [f"--{kind}-peer-urls={member.peer_url}" for kind in ("listen", "initial-advertise")]
-        member.spawn([*words[:at], *joins, *words[at:], *urls], member.environment)
+        member.join(through, *flags)
         self.wait_writable(member)
 
     def _all_hold_data(self) -> bool:

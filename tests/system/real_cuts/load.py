@@ -19,6 +19,7 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.backend.options import BackendOptions
 from raft.member import RetentionOptions
 from tests.support.grpc_client import EtcdClient, prefix_end
+from tests.support.ledger import Ledger
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 
@@ -38,47 +39,35 @@ BALLAST_COUNT = RetentionOptions().bytes_kept * 5 // 4 // BALLAST_BYTES
 BALLAST_STORED = BackendOptions().checkpoint_bytes // BALLAST_BYTES + 1
 
 
-class Ledger:
-    """Acknowledged writes, which must be there. Any thread may record one."""
+class Rounds(Ledger):
+    """Acknowledged writes, of which each round deletes those of an earlier one."""
 
     def __init__(self) -> None:
-        self._revisions: dict[bytes, int] = {}
+        super().__init__()
         self._numbers = itertools.count()
         self._round = 0
-        self.acknowledged = 0
 
-    def put(self, etcd: EtcdClient) -> None:
-        """Write a new key. Raises `grpc.RpcError`: then it may or may not have been written."""
+    @property
+    def count(self) -> int:
+        """The acknowledged writes of all rounds."""
+        return len(self.times)
+
+    def put_next(self, etcd: EtcdClient) -> None:
         number = next(self._numbers)
         prefix = _prefix(self._round) if number % KEPT_EVERY else KEPT_PREFIX
         key = b"%b%d" % (prefix, number)
-        self._revisions[key] = etcd.put(key, _value(key)).header.revision
-        self.acknowledged += 1
-
-    def lost(self, etcd: EtcdClient) -> list[bytes]:
-        """The keys that a member lacks, or has with another value or revision."""
-        found = {
-            pair.key: pair.mod_revision
-            for pair in etcd.list_prefix(b"/").kvs
-            if pair.value == _value(pair.key)
-        }
-        return [key for key, revision in self._revisions.items() if found.get(key) != revision]
+        self.put(etcd, key, key * (VALUE_BYTES[number % len(VALUE_BYTES)] // len(key)))
 
     def next_round(self, etcd: EtcdClient) -> None:
         """Delete the keys of the round before the one that was just checked."""
         old = _prefix(self._round - 1)
-        self._revisions = {k: r for k, r in self._revisions.items() if not k.startswith(old)}
+        self.keep_only({key for key in self.acknowledged if not key.startswith(old)})
         etcd.delete(old, prefix_end(old))
         self._round += 1
 
 
 def _prefix(round_number: int) -> bytes:
     return b"/round/%d/" % round_number
-
-
-def _value(key: bytes) -> bytes:
-    number = int(key.rpartition(b"/")[2])
-    return key * (VALUE_BYTES[number % len(VALUE_BYTES)] // len(key))
 
 
 class Load:
@@ -88,13 +77,13 @@ class Load:
     """
 
     def __init__(
-        self, ledger: Ledger, targets: Sequence[str], writers: int, chores: Sequence[Job]
+        self, ledger: Rounds, targets: Sequence[str], writers: int, chores: Sequence[Job]
     ) -> None:
         self._ledger = ledger
         self._clients = [EtcdClient(target) for target in targets]
         self._chance = random.Random(0)  # the threads' timing decides who draws what
         self._over = threading.Event()
-        self._jobs = [(ledger.put, 0.0)] * writers + [(c, CHORE_PAUSE_SECONDS) for c in chores]
+        self._jobs = [(ledger.put_next, 0.0)] * writers + [(c, CHORE_PAUSE_SECONDS) for c in chores]
         self._pool = ThreadPoolExecutor(len(self._jobs))
         self._running: list[Future[None]] = []
 
@@ -112,8 +101,8 @@ class Load:
 
     def wait_writes(self, count: int) -> None:
         """Wait until this many more writes are acknowledged."""
-        goal = self._ledger.acknowledged + count
-        wait_until(lambda: self._ledger.acknowledged >= goal, PROGRESS_SECONDS_MAX, NO_PROGRESS)
+        goal = self._ledger.count + count
+        wait_until(lambda: self._ledger.count >= goal, PROGRESS_SECONDS_MAX, NO_PROGRESS)
 
     def _repeat(self, job: Job, pause_seconds: float) -> None:
         failed = None

@@ -36,7 +36,7 @@ from tests.system.cluster.joined_nodes import command
 from tests.system.cluster.member import Member
 from tests.system.real_cuts.boot import in_boot, reboot
 from tests.system.real_cuts.disk import LoopDisk, Writeback
-from tests.system.real_cuts.load import Job, Ledger, Load, usual_chores
+from tests.system.real_cuts.load import Job, Load, Rounds, usual_chores
 
 WATCH_SECONDS = 0.001
 PWRITE = "18" if platform.machine() == "x86_64" else "68"
@@ -172,7 +172,7 @@ class Site(Cluster):
         *flags: str,
     ) -> None:
         self.choices = choices
-        self.ledger = Ledger()
+        self.ledger = Rounds()
         self.cuts = 0
         self.events: Counter[str] = Counter()
         """How often the members logged each message."""
@@ -265,7 +265,7 @@ class Site(Cluster):
         self.wait_serving()
         machine = self.choices.choice(self.members)
         with client(machine.target) as etcd:
-            if lost := self.ledger.lost(etcd):
+            if lost := self.ledger.lost(etcd.list_prefix(b"/")):
                 raise Lost(f"{machine.name} has lost {len(lost)} writes, such as {lost[:3]}")
             if alarms := etcd.alarm(0).alarms:
                 raise Refused(f"alarms are active: {alarms}")

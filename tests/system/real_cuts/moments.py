@@ -84,10 +84,10 @@ def all_under_load(site: Site) -> None:
 
 def overtaken_checkpoint(site: Site) -> None:
     """After checkpoints in a row that commits overlapped: SQLite syncs only the WAL for those."""
-    machine, end = site.choices.choice(site.members), site.ledger.acknowledged + 5 * WRITES[1]
+    machine, end = site.choices.choice(site.members), site.ledger.count + 5 * WRITES[1]
     with site.writers_alone() as load:
         first = frames = 0
-        while frames < first + CHECKPOINT_FRAMES and site.ledger.acknowledged < end:
+        while frames < first + CHECKPOINT_FRAMES and site.ledger.count < end:
             load.wait_writes(1)
             frames = machine.frames_overtaken()
             first = min(first, frames) or frames  # lower after the WAL has restarted

@@ -68,5 +68,5 @@ def run_series(
                 raise
             finally:
                 tally.cuts[moment.__name__] += site.cuts - tally.cuts.total()
-                tally.acknowledged = site.ledger.acknowledged
+                tally.acknowledged = site.ledger.count
         site.check_backups()
