@@ -1,6 +1,7 @@
 """The files of kvshim that the nodes install: today's release, and the one before."""
 
 import os
+import sys
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
@@ -60,6 +61,7 @@ def _build_previous(into: Path) -> None:
     with tempfile.TemporaryDirectory(dir=into) as clone:
         host.run("git", "clone", "--quiet", "--shared", "--no-checkout", REPOSITORY, clone)
         host.run("git", "-C", clone, "checkout", "--quiet", RELEASES[PREVIOUS_RELEASE])
-        host.run("make", "-C", clone, "deb", "image", env=without_make)
+        python = f"PYTHON={Path(sys.executable).resolve()}"
+        host.run("make", "-C", clone, "deb", "image", python, env=without_make)
         for file in Release(Path(clone, "build/release")).files:
             file.rename(into / file.name)
