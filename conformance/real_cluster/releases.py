@@ -1,13 +1,13 @@
 """The files of kvshim that the nodes install: today's release, and the one before."""
 
 import os
-import sys
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
+from bench.instructions.releases import PACKAGED_PYTHON
 from conformance.real_cluster import host
 from tests.support.datastore import BUILD_DIR, REPOSITORY
 from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES
@@ -61,7 +61,6 @@ def _build_previous(into: Path) -> None:
     with tempfile.TemporaryDirectory(dir=into) as clone:
         host.run("git", "clone", "--quiet", "--shared", "--no-checkout", REPOSITORY, clone)
         host.run("git", "-C", clone, "checkout", "--quiet", RELEASES[PREVIOUS_RELEASE])
-        python = f"PYTHON={Path(sys.executable).resolve()}"
-        host.run("make", "-C", clone, "deb", "image", python, env=without_make)
+        host.run("make", "-C", clone, "deb", "image", f"PYTHON={PACKAGED_PYTHON}", env=without_make)
         for file in Release(Path(clone, "build/release")).files:
             file.rename(into / file.name)
