@@ -206,7 +206,7 @@ install: $(COMPILED) ## compile and install kvshim, in ~/.local or as root in /o
 
 deb: ## build the Debian package, in build/release
 tarball: ## build the tarball for any Linux, likewise
-image: ## build the container images, likewise (needs mmdebstrap and Go)
+image: ## build the container images (needs mmdebstrap and Go)
 deb tarball image: $(ARCHITECTURES:%=build/trees/%.O$(OPTIMIZE))
 	mkdir -p build/release
 	for each in $(ARCHITECTURES); do $(BIN)/python -m scripts.$@ $$each build/trees/$$each build/release || exit; done

@@ -35,8 +35,7 @@ def play(lab: Lab) -> list[int]:
         *(f"--inventory={inventory}", "--user=root", f"--private-key={lab.shared / 'key'}"),
         "--ssh-common-args=-o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null",
         cwd=REPOSITORY / "deploy/ansible",
-        # Without ControlPersist, no ssh outlives the playbook.
-        env={**os.environ, "ANSIBLE_HOME": str(lab.folder), "ANSIBLE_SSH_ARGS": "-C"},
+        env={**os.environ, "ANSIBLE_HOME": str(lab.folder)},
     )
     return [int(count) for count in re.findall(r"changed=(\d+)", printed)]
 
