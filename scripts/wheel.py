@@ -33,7 +33,6 @@ ABI: Final = PYTHON.replace(".", "")
 
 FLAGS: Final = (
     *("-fPIC", "-DNDEBUG", "-fwrapv", "-fstack-protector-strong"),  # as Debian builds extensions
-    *("-fno-plt", "-fvisibility=hidden"),  # a call then takes no detour through a table
     "-Werror=implicit-function-declaration",
 )
 

@@ -28,6 +28,8 @@ for i in $(seq 20000); do
     sleep 0.05
 done
 """
+RUNNING_PROGRAM = "readlink /proc/$(systemctl show --value -p MainPID kvshim)/exe"
+STOP_ADVICE = r"run '(.+?)' on all members"
 AS_OLDER = f"""
 dpkg-deb --raw-extract kvshim_{PREVIOUS_RELEASE}_amd64.deb older
 sed -i 's/^Version: .*/Version: 0.7.0/' older/DEBIAN/control
@@ -52,10 +54,13 @@ def count(node: Node, file: str) -> int:
     return int(node.run(f"wc -l <{file}"))
 
 
+def running_program(node: Node) -> str:
+    return node.run(RUNNING_PROGRAM)
+
+
 def running_version(node: Node) -> str:
     """By the interpreter of the service's process, since only the new package has its own."""
-    program = node.run("readlink /proc/$(systemctl show --value -p MainPID kvshim)/exe")
-    return __version__ if program.startswith("/usr/lib/kvshim/") else PREVIOUS_RELEASE
+    return __version__ if running_program(node).startswith("/usr/lib/kvshim/") else PREVIOUS_RELEASE
 
 
 def form_previous_cluster(lab):
@@ -108,7 +113,7 @@ def back_up_between_unpacking_and_restart(lab):
     shown(lab, lab[1], "timeout 60 kvshim backup now || true")
     for node in lab.nodes:
         shown(lab, node, "dpkg --configure kvshim")
-        node.wait("readlink /proc/$(systemctl show --value -p MainPID kvshim)/exe | grep -q kvshim")
+        node.wait(f"{RUNNING_PROGRAM} | grep -q kvshim")
         node.wait(f"{ETCDCTL} endpoint health")
     shown(lab, lab[1], "kvshim backup now")
     for node in lab.nodes:
@@ -146,7 +151,7 @@ def refuse_to_skip_a_release(lab):
         node.follow("package-upgrade")
     assert pid() == before
     node.run(f"{ETCDCTL} put c d")
-    node.run(re.search(r"run '(.+?)' on all members", refused.value.output)[1])
+    node.run(re.search(STOP_ADVICE, refused.value.output)[1])
     node.follow("package-upgrade")
     node.run("systemctl start kvshim")
     assert node.run(f"{ETCDCTL} get a").split() == ["a", "b"]
@@ -170,12 +175,45 @@ def upgrade_the_tarball(lab):
     node = lab[1]
     assert "systemctl restart kvshim" in node.follow("tarball-install")
     node.run("kvshim backup now; systemctl restart kvshim")
-    program = node.run("readlink /proc/$(systemctl show --value -p MainPID kvshim)/exe")
-    assert program.startswith(node.run("readlink -f /opt/kvshim/current").strip())
+    assert running_program(node).startswith(node.run("readlink -f /opt/kvshim/current").strip())
     node.reboot()
     node.wait("kvshim backup now")
 
 
+def change_by_the_advice(node: Node, install: str, folder: str) -> None:
+    """An installation beside another one is refused, since the service would keep that one."""
+    with pytest.raises(CommandFailed) as refused:
+        node.follow(install)
+    assert running_program(node)
+    advice = re.search(r"run '(.+?)', then .*? '(.+?)'", refused.value.output)
+    node.run(f"{advice[1]}\n{block(install)}\n{advice[2]}", input="y\n")
+    node.reboot()
+    node.wait("kvshim backup now")
+    assert running_program(node).startswith(folder)
+    assert node.run("realpath $(command -v kvshim)").startswith(folder)
+
+
+def change_to_the_package_and_back(lab):
+    node = lab[1]
+    node.copy_in(lab.current.deb)
+    identity = node.run("sha256sum /etc/default/kvshim /var/lib/kvshim/pki/ca.*")
+    change_by_the_advice(node, "package-upgrade", "/usr/lib/kvshim/")
+    change_by_the_advice(node, "tarball-install", "/opt/kvshim/")
+    assert node.run("sha256sum /etc/default/kvshim /var/lib/kvshim/pki/ca.*") == identity
+
+
+def refuse_to_replace_an_older_node(lab):
+    node, program = lab[1], "/opt/kvshim/bin/kvshim"
+    node.run(f"rm {program}; printf '#!/bin/sh\\necho kvshim Version: 0.7.0\\n' >{program}")
+    node.run(f"chmod +x {program}")
+    with pytest.raises(CommandFailed) as refused:
+        node.follow("tarball-install")
+    node.run(re.search(STOP_ADVICE, refused.value.output)[1])
+    node.follow("tarball-install")
+    node.run("systemctl start kvshim; kvshim backup now")
+
+
 @pytest.mark.nightly(part="packages")
 def test_tarball(story):
-    story.run(set_up_from_the_tarball, upgrade_the_tarball)
+    changes = change_to_the_package_and_back, refuse_to_replace_an_older_node
+    story.run(set_up_from_the_tarball, upgrade_the_tarball, *changes)

@@ -30,6 +30,7 @@ TINY: dict[str, dict[str, int]] = {
     "kvshim.backup.layout.index_format": {"BLOCK_BYTES": 500},
     "kvshim.backup.layout.overview": {"_MANIFESTS_AT_ONCE": 1},
     "kvshim.backup.layout.position": {"PART_BYTES": 200},
+    "kvshim.backup.layout.zstd_frames": {"_PIECE_BYTES": 1000},
     "kvshim.backup.restore.change_recorder": {"_ROWS": 2},
     "kvshim.backup.restore.rebuild": {"FILES_AT_ONCE": 2, "_CHUNK_BYTES": 1000},
     "kvshim.backup.sending.change_sender": {"FILE_ENTRIES_MAX": 7},

@@ -3,7 +3,7 @@
 import subprocess
 import sys
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import count
 
 import apsw
@@ -78,7 +78,7 @@ def files(original) -> dict[str, bytes]:
 
 def compact_log(original) -> None:
     with closing(LogStorage.open(original.source.log.path)) as log:
-        log.save_hard_state(replace(log.hard_state, commit=log.last_index))
+        log.save_hard_state(log.hard_state._replace(commit=log.last_index))
         log.compact(log.last_index)
 
 

@@ -186,6 +186,15 @@ def test_version_that_does_not_run_leaves_the_installed_one(tmp_path, small_tree
 
 
 @needs_linux
+def test_failed_copy_is_one_line_and_leaves_nothing(tmp_path, small_tree):
+    for name in ("lib", "share"):
+        (small_tree / name).rmdir()
+    refused = install(tmp_path, small_tree)
+    assert (refused.returncode, refused.stderr.count("\n")) == (1, 1)
+    assert not list(tmp_path.glob("opt/versions/*"))
+
+
+@needs_linux
 def test_install_refuses_a_folder_from_which_no_program_starts(tmp_path, small_tree):
     assert "without spaces" in install(tmp_path, small_tree, home="my programs").stderr
     assert not (tmp_path / "my programs").exists()
