@@ -53,7 +53,7 @@ jobs:
         run: |
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
           apt-get -qq update
-          apt-get -qq install --no-install-recommends -y python3-dev python3-venv maven zstd
+          apt-get -qq install --no-install-recommends -y python3-venv maven zstd
 
       - uses: actions/setup-java@v6
         with:

@@ -69,3 +69,8 @@ def test_every_other_command_and_manifest_installs_this_version():
         if found[1] != __version__
     ]
     assert outdated == []
+
+
+def test_packages_replace_a_running_node_from_the_previous_release_on():
+    for script in ("deploy/debian/preinst", "deploy/tarball/install"):
+        assert f"\nprevious={PREVIOUS_RELEASE}\n" in (REPOSITORY / script).read_text(), script
