@@ -40,7 +40,7 @@ UNUSED_FILES: Final = ("bin", "apsw/sqlite_extra_binaries", "apsw/tests")
 CA_BUNDLES: Final = ("certifi/cacert.pem", "grpc/_cython/_credentials/roots.pem")
 """They would age with the package. kvshim trusts the system's CAs."""
 
-LAUNCHER: Final = """#!{prefix}/bin/python3 -I
+LAUNCHER: Final = """#!{interpreter}
 import sys
 
 from kvshim.cli.main import main
@@ -96,7 +96,7 @@ def build_program(architecture: str, tree: Path, runtime: str, wheel: str) -> No
     bytecode.write(tree, [tree / PACKAGES / name for name in OURS], bytecode.lean)
     (tree / LICENCES / "kvshim").mkdir()
     shutil.copyfile(ROOT / "LICENSE", tree / LICENCES / "kvshim/LICENSE")
-    write_launcher(tree, tree)
+    write_launcher(tree, f"{tree}/bin/python3")  # without -I: tests add probes by PYTHONPATH
 
 
 def install(architecture: str, tree: Path, *wanted: str | Path) -> None:
@@ -115,12 +115,12 @@ def install(architecture: str, tree: Path, *wanted: str | Path) -> None:
 def copy(tree: Path, root: Path, prefix: str) -> Path:
     """Copy a finished tree below `root`, to be run from `/prefix`. Returns the copy."""
     copied = Path(shutil.copytree(tree, root / prefix, symlinks=True))
-    write_launcher(copied, Path("/", prefix))
+    write_launcher(copied, f"/{prefix}/bin/python3 -I")
     return copied
 
 
-def write_launcher(tree: Path, prefix: Path) -> None:
-    (tree / "bin/kvshim").write_text(LAUNCHER.format(prefix=prefix))
+def write_launcher(tree: Path, interpreter: str) -> None:
+    (tree / "bin/kvshim").write_text(LAUNCHER.format(interpreter=interpreter))
     (tree / "bin/kvshim").chmod(0o755)
 
 

@@ -153,7 +153,7 @@ def small_tree(tmp_path):
     source = tmp_path / "unpacked"
     for name in ("bin", "lib", "share"):
         (source / name).mkdir(parents=True)
-    tree.write_launcher(source, source)
+    tree.write_launcher(source, "/nowhere")
     (source / "bin/python3").write_text('#!/bin/sh\n[ ! -e "${0%/*}/broken" ] && echo works\n')
     (source / "bin/python3").chmod(0o700)
     return source
