@@ -14,7 +14,6 @@ from tests.support.datastore import REPOSITORY, Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.messages import says, wording
 from tests.support.process import http_get
-from tests.support.program import KVSHIM
 from tests.support.verdicts import wait_for_verdict
 from tests.support.waiting import wait_until
 from tests.system.cluster.joined_nodes import error_of, run
@@ -35,8 +34,8 @@ sys.exit(main())
 
 
 def install(venv: Path) -> Path:
-    """Make an environment with the libraries of the tested program. Returns its Python."""
-    source = KVSHIM.resolve().parents[1]
+    """Make an environment with the libraries of the checkout. Returns its Python."""
+    source = Path(sys.prefix)
     (venv / "bin").mkdir(parents=True)
     (venv / "lib").symlink_to(source / "lib")
     shutil.copy(source / "pyvenv.cfg", venv)
