@@ -5,7 +5,7 @@ ARCHITECTURES ?= $(ARCHITECTURE)
 PYTHON_VERSION := $(shell cat .python-version)
 NEWEST_PYTHON_VERSION := 3.15
 # The machine's Python of that version, or else the one that the packages carry.
-FOUND_PYTHON := $(shell python$(PYTHON_VERSION) -c 'import ensurepip' 2> /dev/null && echo python$(PYTHON_VERSION))
+FOUND_PYTHON := $(shell python$(PYTHON_VERSION) -c 'import ensurepip, os, sys; print(os.path.realpath(sys.executable))' 2> /dev/null)
 PYTHON ?= $(or $(FOUND_PYTHON),build/python/$(ARCHITECTURE)/bin/python$(PYTHON_VERSION))
 BIN := .venv/bin
 SETUP := .venv/.setup

@@ -11,7 +11,7 @@ ROOT = Path(__file__).parents[2]
 STUB = """#!/bin/sh
 case "$1 $2" in
 "-m scripts.parts" | "-m scripts.gate") exec "$REAL_PYTHON" -S "$@" ;;
-"-c import ensurepip") exit ;;
+"-c import ensurepip"*) echo "$0"; exit ;;
 "-V ") echo "Python $(cat .python-version).0"; exit ;;
 esac
 command="${0##*/} $*"
