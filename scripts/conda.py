@@ -7,6 +7,7 @@ must run on Python 3.10, and imports nothing of ours. It runs none of the fetche
 """
 
 import asyncio
+import hashlib
 import json
 import re
 import shutil
@@ -16,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from rattler import BuildString, Channel, Client, GenericVirtualPackage, PackageName, Version, solve
-from rattler.package_streaming import download_and_extract
+from rattler.package_streaming import download_to_path, extract
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 LOCK_FILE: Final = ROOT / "requirements/python.txt"
@@ -59,16 +60,24 @@ def fetch(architecture: str, folder: Path) -> None:
         (merged / RECORDS).mkdir(parents=True)
         for _, name, digest in (row for row in rows if row[0] == architecture):
             unpacked = Path(draft, name)
-            url = f"{Channel(CHANNEL).base_url}{name}"
-            try:
-                asyncio.run(download_and_extract(Client(), url, unpacked, bytes.fromhex(digest)))
-            except Exception as error:
-                raise SystemExit(f"cannot fetch {url}: {error}") from None
+            extract(download(name, digest, Path(draft)), unpacked)
             relocate(unpacked)
             (unpacked / "info").rename(merged / RECORDS / unpacked.name)
             shutil.copytree(unpacked, merged, symlinks=True, dirs_exist_ok=True)
         shutil.rmtree(folder, ignore_errors=True)
         merged.rename(folder)
+
+
+def download(name: str, digest: str, folder: Path) -> Path:
+    """Raises `SystemExit` unless the package arrives, and has this SHA-256."""
+    url, file = f"{Channel(CHANNEL).base_url}{name}", folder / Path(name).name
+    try:
+        asyncio.run(download_to_path(Client(), url, file))
+    except Exception as error:
+        raise SystemExit(f"cannot fetch {url}: {error}") from None
+    if hashlib.sha256(file.read_bytes()).hexdigest() != digest:
+        raise SystemExit(f"cannot fetch {url}: its SHA-256 is not that in {LOCK_FILE.name}")
+    return file
 
 
 def relocate(package: Path) -> None:

@@ -227,11 +227,11 @@ def test_each_architecture_locks_the_python_of_the_project():
         assert re.search(pattern, conda.LOCK_FILE.read_text()), "run make lock"
 
 
-@pytest.mark.nightly(part="packages")
+@on_the_tree
 def test_package_with_another_hash_is_not_unpacked(tmp_path, monkeypatch):
     line = next(row for row in conda.LOCK_FILE.read_text().splitlines() if "/bzip2-" in row)
     (tmp_path / "lock").write_text(f"{line[:-64]}{'0' * 64}\n")
     monkeypatch.setattr(conda, "LOCK_FILE", tmp_path / "lock")
-    with pytest.raises(SystemExit, match="cannot fetch"):
+    with pytest.raises(SystemExit, match="SHA-256"):
         conda.fetch("amd64", tmp_path / "python")
     assert list(tmp_path.iterdir()) == [tmp_path / "lock"]
