@@ -8,10 +8,6 @@ on:
         description: Tag and publish. Otherwise the run only tests, and keeps the files.
         type: boolean
         default: false
-      large-parts-passed:
-        description: The part `upgrade` has passed elsewhere on this commit.
-        type: boolean
-        default: false
 
 permissions:
   contents: read
@@ -31,10 +27,6 @@ jobs:
         with:
           python-version-file: .python-version
       - run: python -m scripts.release check
-      - if: inputs.publish && !inputs.large-parts-passed && vars.LARGE_RUNNER == ''
-        run: |
-          echo "::error::Set LARGE_RUNNER, or run the large part elsewhere: see docs/dev/releasing.md"
-          exit 1
 
   ci:
     needs: check

@@ -134,7 +134,7 @@ def check_all_writes(lab):
     (host.CACHE / "package-upgrade.txt").write_text("\n".join(lab.notes["transcript"]))
 
 
-@pytest.mark.nightly(part="packages")
+@pytest.mark.nightly(part="upgrade")
 def test_package_upgrade(story):
     steps = upgrade, go_back, back_up_between_unpacking_and_restart
     story.run(form_previous_cluster, *steps, check_all_writes)

@@ -174,7 +174,7 @@ def test_stacked(story):
     )
 
 
-@pytest.mark.nightly(part="upgrade")
+@pytest.mark.nightly(part="real-cluster-stacked-upgrade")
 def test_stacked_upgrade(story):
     story.run(
         *(install_previous, join_two, deployment),
