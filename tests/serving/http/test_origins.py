@@ -63,7 +63,9 @@ def test_page_reaches_no_route_of_the_api_without_cors(node: Datastore):
 @pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
 def test_page_is_refused_over_http_2_too(node: Datastore):
     curl = ["curl", "-s", "--noproxy", "*", "--http2-prior-knowledge", "-o", "/dev/null"]
-    curl += ["-w", "%{http_code}", "-d", '{"key":"aw=="}', f"http://{node.target}/v3/kv/range"]
+    # No body: a refusal may overtake it and reset the stream with NO_ERROR, as RFC 9113 allows.
+    # curl 7.88 takes that for a failure.
+    curl += ["-w", "%{http_code}", "-X", "POST", f"http://{node.target}/v3/maintenance/status"]
     for headers, status in (([], "200"), (["-H", f"Origin: {PAGE}"], "403")):
         assert subprocess.check_output([*curl, *headers], text=True, timeout=30) == status
 
