@@ -1,7 +1,7 @@
 """Stand-ins for the programs k3s and k0s, on the machines of `boot.sh`.
 
 Each chooses its store by the distribution's rules, and runs the real kube-apiserver on the real
-kine or etcd. They share no code with kvshim.migration.
+kine or etcd. They share no code with kvshim.machine.
 """
 
 import argparse

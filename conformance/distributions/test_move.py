@@ -27,7 +27,7 @@ DROP_IN = "/etc/rancher/k3s/config.yaml.d/zz-kvshim.yaml"
 IMPATIENT = """/run/lab/environment/bin/python -c '
 import sys
 from kvshim.cli.main import main
-from kvshim.migration import move
+from kvshim.machine.migration import move
 move.READY_SECONDS_MAX, sys.argv[0] = %d, "/run/lab/bin/kvshim"
 sys.exit(main())' setup --move"""
 

@@ -10,7 +10,7 @@ from conformance.distributions.microk8s_stand_in import BACKEND
 from conformance.distributions.stand_ins import CERT, KEY, KUBECONFIG, SNAP
 from conformance.real_cluster.node import Node
 from kvshim.base.types import KeyRange
-from kvshim.migration.sources import StoreFiles, scratch_copy
+from kvshim.machine.kubernetes.sources import StoreFiles, scratch_copy
 from kvshim.node.importing.options import ImportChecks, ImportOptions
 from kvshim.store.backend.version_ids import SUB_BITS
 from tests.support.distributions import microk8s_files

@@ -17,9 +17,9 @@ from kvshim.cli import service, systemd
 from kvshim.config import SetupFor, UsageError
 from kvshim.config.service_variables import service_data_dir, service_setting
 from kvshim.config.url import parse_url
-from kvshim.host import distributions
-from kvshim.host.service_state import systemctl, unit_property
-from kvshim.host.unit_state import UnitState, unit_state
+from kvshim.machine.facts.service_state import systemctl, unit_property
+from kvshim.machine.facts.unit_state import UnitState, unit_state
+from kvshim.machine.kubernetes import distributions
 from kvshim.store.backend.member_file import MEMBER_NAME, read_member
 from raft.paths import is_file
 

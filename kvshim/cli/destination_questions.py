@@ -12,7 +12,7 @@ from kvshim.cli.output import say
 from kvshim.config.backup_url import check_backup_url
 from kvshim.config.normalize import normalize_value
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR, is_service_backup_dir
-from kvshim.host import service_settings
+from kvshim.machine.facts import service_settings
 
 KEY_ID: Final = "AWS_ACCESS_KEY_ID"
 CA_FILE: Final = "AWS_CA_BUNDLE"

@@ -1,7 +1,7 @@
 """This machine's K3s, k0s or MicroK8s, and advice that names its services and files.
 
 Advice comes from its configuration. Where that cannot be read, names are left to the user.
-kvshim.migration is imported late, because it loads grpc.
+Its steps are imported late, because they load grpc.
 """
 
 import os
@@ -18,11 +18,11 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.config import SetupFor
 from kvshim.config.service_variables import service_data_dir
-from kvshim.host import distributions
-from kvshim.host.distribution import UsedStore
+from kvshim.machine.kubernetes import distributions
+from kvshim.machine.kubernetes.distribution import UsedStore
 
 if TYPE_CHECKING:
-    from kvshim.migration.distribution import Distribution
+    from kvshim.machine.kubernetes.steps import Distribution
     from kvshim.pki.client_files import ClientFiles
 
 
@@ -35,7 +35,7 @@ distribution_option = click.option(
 
 def installed_distribution(chosen: str | None) -> Distribution:
     """The distribution on this machine. Raises `KvshimError`."""
-    from kvshim.migration.detection import find_distribution
+    from kvshim.machine.kubernetes.detection import find_distribution
 
     if os.geteuid() != 0:
         raise KvshimError("only root can read a distribution's files: run this command with sudo")
@@ -76,7 +76,7 @@ def added_node_lines(data_dir: Path) -> Iterator[str]:
 
 def microk8s_join(data_dir: Path, host: str) -> str:
     """A new `microk8s join` command, if MicroK8s runs on this node. It prefers this address."""
-    from kvshim.migration.programs import run_program
+    from kvshim.machine.kubernetes.programs import run_program
 
     if (found := _served_by(data_dir)) is None or found.kind is not SetupFor.MICROK8S:
         return ""
@@ -103,7 +103,7 @@ def _served_by(data_dir: Path) -> Distribution | None:
     """The distribution that uses the node of this data directory, if that is the service's."""
     if data_dir.resolve() != service_data_dir().resolve():
         return None
-    from kvshim.migration.detection import find_distribution
+    from kvshim.machine.kubernetes.detection import find_distribution
 
     with suppress(KvshimError, OSError):
         if (found := find_distribution(distributions.ROOT)).store is UsedStore.KVSHIM:
@@ -112,7 +112,7 @@ def _served_by(data_dir: Path) -> Distribution | None:
 
 
 def _files_of(found: Distribution) -> ClientFiles | None:
-    from kvshim.migration.api_server import ApiServerCertificate
+    from kvshim.machine.kubernetes.api_server import ApiServerCertificate
 
     with suppress(KvshimError, OSError):
         return ApiServerCertificate.of(found).files

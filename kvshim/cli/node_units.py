@@ -12,8 +12,8 @@ from kvshim.cli import service, systemd
 from kvshim.cli.output import say
 from kvshim.cli.systemd import ServiceError
 from kvshim.config import SetupFor
-from kvshim.host.service_state import systemctl
-from kvshim.host.unit_state import unit_state
+from kvshim.machine.facts.service_state import systemctl
+from kvshim.machine.facts.unit_state import unit_state
 from raft.paths import exists
 
 UNFINISHED: Final = Path("/etc/kvshim/restore.unfinished")

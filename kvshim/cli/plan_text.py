@@ -11,8 +11,8 @@ from kvshim.cli import service, systemd
 from kvshim.cli.output import table
 
 if TYPE_CHECKING:  # the library loads grpc, which help and completion do not need
-    from kvshim.migration.distribution import Distribution, MigrationProcedure, MigrationStep
-    from kvshim.migration.plan import MigrationPlan
+    from kvshim.machine.kubernetes.steps import Distribution, MigrationProcedure, MigrationStep
+    from kvshim.machine.migration.plan import MigrationPlan
 
 _WIDTH: Final = 80
 

@@ -43,7 +43,7 @@ from kvshim.config.service_variables import (
     with_variables,
 )
 from kvshim.config.values import parse_strings
-from kvshim.host import service_settings, service_state
+from kvshim.machine.facts import service_settings, service_state
 from kvshim.store.backend.datadir import DataDir, InUse, require_mounted, unrelated_files
 from kvshim.store.backend.member_file import Began, read_member
 from raft.paths import exists, is_dir

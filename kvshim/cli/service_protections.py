@@ -11,7 +11,7 @@ from kvshim.config.arguments import parse_arguments
 from kvshim.config.environment import UNENCRYPTED_VARIABLE, given_variables
 from kvshim.config.protections import has_unencrypted_bucket
 from kvshim.config.service_variables import service_variables
-from kvshim.host import service_settings
+from kvshim.machine.facts import service_settings
 from kvshim.node.startup.unprotected import missing_protections, refuse_unprotected
 from kvshim.store.backend.member_file import Began, MemberNote, read_member
 

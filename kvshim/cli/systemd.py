@@ -16,7 +16,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_atomically
 from kvshim.base.launch import UNIT
 from kvshim.config.service_variables import VARIABLES
-from kvshim.host import service_state
+from kvshim.machine.facts import service_state
 from kvshim.store.backend.own_files import chown_own
 from raft.paths import exists
 

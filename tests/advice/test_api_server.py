@@ -1,10 +1,10 @@
-"""A node may not import `kvshim.host`, so its advice has a table of its own."""
+"""A node may not import `kvshim.machine`, so its advice has a table of its own."""
 
 import pytest
 
 from kvshim.advice.api_server import CONTROL_PLANES, stop_api_server
 from kvshim.config import SetupFor
-from kvshim.host.distributions import DISTRIBUTIONS
+from kvshim.machine.kubernetes.distributions import DISTRIBUTIONS
 from tests.support.terminal import paste
 
 

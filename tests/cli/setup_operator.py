@@ -15,7 +15,7 @@ from kvshim.cli.cluster.setup import choices
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.config import service_variables
 from kvshim.config.managed_files import MANAGED_FILES
-from kvshim.host import service_state
+from kvshim.machine.facts import service_state
 
 
 @dataclass

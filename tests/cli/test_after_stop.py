@@ -10,10 +10,11 @@ import pytest
 from kvshim.cli import after_stop
 from kvshim.cli.main import main
 from kvshim.config import SetupFor, service_variables
-from kvshim.host import distributions, service_state
-from kvshim.host.unit_state import UnitState
+from kvshim.machine.facts import service_state
+from kvshim.machine.facts.unit_state import UnitState
+from kvshim.machine.kubernetes import distributions
 from kvshim.store.backend.member_file import MEMBER_NAME, MemberNote, write_member
-from tests.migration.made_up import K3S, installed
+from tests.machine.migration.made_up import K3S, installed
 from tests.support.distributions import k3s_files
 from tests.support.messages import says, wording
 

@@ -103,7 +103,7 @@ def test_help_names_commands_instead_of_files(printed):
 def test_error_that_names_a_page_ends_with_the_command_that_shows_it(
     printed, capsys, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("kvshim.host.distributions.ROOT", tmp_path)
+    monkeypatch.setattr("kvshim.machine.kubernetes.distributions.ROOT", tmp_path)
     monkeypatch.setattr("os.geteuid", lambda: 0)
     assert main(["migrate", "plan"]) == 1
     note = capsys.readouterr().err.splitlines()[-1]

@@ -14,11 +14,11 @@ from kvshim.base.errors import KvshimError
 from kvshim.cli.cluster.setup import joining
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.config.managed_files import KEY_FLAG, MANAGED_FILES
-from kvshim.host import service_settings, service_state
-from kvshim.host.state import STATE_FLAG
+from kvshim.machine.facts import service_settings, service_state
+from kvshim.machine.facts.state import STATE_FLAG
 from kvshim.pki.tokens import JoinToken
 from tests.cli.setup_operator import operating
-from tests.host.made_up import MadeUpHost
+from tests.machine.facts.made_up import MadeUpHost
 from tests.support.messages import pattern, says, wording
 
 SHARE = "/mnt/nas/kvshim"

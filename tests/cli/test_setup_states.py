@@ -10,12 +10,12 @@ from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
 from kvshim.cli.cluster.setup.joining import check_before_joining, has_been_member
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.cluster.setup.target import SetupTarget
-from kvshim.host.service_settings import config_of
-from kvshim.host.state import HostState
+from kvshim.machine.facts.service_settings import config_of
+from kvshim.machine.facts.state import HostState
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
 from kvshim.store.backend.member_file import Began, WaitNote, WaitReason, change_member
-from tests.host.made_up import CONFIG, MadeUpHost
+from tests.machine.facts.made_up import CONFIG, MadeUpHost
 from tests.support.distributions import SNAP, microk8s_files
 from tests.support.messages import pattern, wording
 

@@ -8,7 +8,7 @@ import pytest
 from kvshim.cli import service
 from kvshim.config import ConfigError
 from kvshim.config.datastore_url import split_schema, with_schema
-from kvshim.host import service_settings
+from kvshim.machine.facts import service_settings
 from pglog.connection_string import parse
 from tests.config.helpers import config_of, loaded, refusal
 from tests.support.messages import pattern, says, wording

@@ -8,7 +8,7 @@ import pytest
 
 from kvshim.config import ConfigError, NoticeKind
 from kvshim.config.normalize import resolve_data_dir
-from kvshim.host import service_settings
+from kvshim.machine.facts import service_settings
 from tests.config.helpers import config_of, loaded, refusal
 from tests.support.messages import pattern, says, wording
 

@@ -31,7 +31,7 @@ NEEDLESS = {
     "jwt": "--auth-token=jwt",
     "kvshim.cli.cluster.setup": "kvshim setup",
     "kvshim.inspection.kubernetes": "the commands that look inside the store",
-    "kvshim.migration": "the move from K3s, k0s or MicroK8s",
+    "kvshim.machine": "setup, restore and the move from K3s, k0s or MicroK8s",
     "kvshim.notifications.notifier": "--notify-file and --heartbeat-url-file",
     "kvshim.store.backend.kept_files": "repairs",
     "kvshim.recovery.offline.recovery": "kvshim recover",

@@ -9,7 +9,7 @@ import pytest
 
 from kvshim.cli import service, systemd
 from kvshim.config.service_variables import variables_in
-from kvshim.host import service_settings, service_state
+from kvshim.machine.facts import service_settings, service_state
 from tests.support.messages import pattern, wording
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")

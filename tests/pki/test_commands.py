@@ -18,7 +18,7 @@ from kvshim.cli.cluster.setup import joining
 from kvshim.cli.main import main
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined
 from kvshim.config import LoadedConfig, load
-from kvshim.host import service_settings, service_state
+from kvshim.machine.facts import service_settings, service_state
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.store.backend.datadir import DataDir

@@ -10,7 +10,7 @@ import pytest
 from kvshim.base.errors import RequestTimedOut
 from kvshim.cli import service
 from kvshim.cluster.joining.admission import TOKEN_TTL_SECONDS
-from kvshim.host import service_settings, service_state
+from kvshim.machine.facts import service_settings, service_state
 from kvshim.pki.files import Pki
 from kvshim.store.backend import kept_files
 from kvshim.store.backend.datadir import DataDir
@@ -171,7 +171,7 @@ async def test_move_continues_after_each_interruption(site):
 async def test_bare_command_is_refused_beside_a_service(site, monkeypatch):
     line = await site.line()
     monkeypatch.chdir(site.folder)
-    monkeypatch.setattr("kvshim.host.service_settings.is_installed", lambda: True)
+    monkeypatch.setattr("kvshim.machine.facts.service_settings.is_installed", lambda: True)
     assert await run(*line, "--no-start") == 2
     assert "--install-service" in site.capsys.readouterr().err
     site.require_unchanged()

@@ -15,8 +15,7 @@ from tests.project.sources import ROOT, imports, modules
 LAYERS = [
     "cli pytest_plugin",
     "testing",
-    "migration",
-    "host",
+    "machine",
     "node inspection.ui",
     "inspection",
     "inspection.kubernetes node.front_ends",
@@ -64,6 +63,7 @@ LAYERS = [
 LEVELS = {f"kvshim.{name}": level for level, row in enumerate(LAYERS) for name in row.split()}
 GROUPS = [
     "cli",
+    "machine",
     "node",
     "inspection",
     "recovery",

@@ -34,7 +34,7 @@ from kvshim.config.service_variables import (
     service_variables,
 )
 from kvshim.config.url import is_local
-from kvshim.host import service_settings
+from kvshim.machine.facts import service_settings
 from kvshim.store.backend.member_file import read_member
 
 

@@ -17,7 +17,7 @@ from kvshim.base.text import utc
 from kvshim.cli.admin_options import data_dir_option, data_dir_to_read, output_option, run_command
 from kvshim.cli.cluster.missing_certs import why_none
 from kvshim.cli.output import say, say_json, table
-from kvshim.host.api_server_certificate import api_server_certificates
+from kvshim.machine.facts.api_server_certificate import api_server_certificates
 from kvshim.pki.certificates import CertificateInfo, PkiError, inspect
 from kvshim.pki.files import Pki, certificate_in
 from raft.paths import exists

@@ -33,7 +33,7 @@ def run(folder: Path | None, data_dir: Path, distribution: str | None) -> None:
     tries the new files on the running cluster, and replaces those that the API server reads. They
     keep their owners.
     """
-    from kvshim.migration.api_server import ApiServerCertificate
+    from kvshim.machine.kubernetes.api_server import ApiServerCertificate
 
     found = installed_distribution(distribution)
     used = ApiServerCertificate.of(found)

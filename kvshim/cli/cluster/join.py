@@ -47,7 +47,7 @@ from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.joiner_flags import advertised
 from kvshim.config.own_host import own_host
 from kvshim.config.url import ANYWHERE, Scheme, Url, parse_urls
-from kvshim.host import service_settings, service_state
+from kvshim.machine.facts import service_settings, service_state
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
 from raft.paths import exists

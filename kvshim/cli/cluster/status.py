@@ -32,7 +32,7 @@ from kvshim.cli.signal_exit import exit_on_signals
 from kvshim.cli.status_text import BACKUP_ADVICE, SERVICE_BACKUP_ADVICE, STYLES, check_line, lines
 from kvshim.cluster.operator.admin_socket import AdminError, NotRunning
 from kvshim.config.service_variables import is_service_data_dir
-from kvshim.host.causes import with_host_causes
+from kvshim.machine.facts.causes import with_host_causes
 
 CANNOT_WRITE: Final = 3
 NEEDS_ATTENTION: Final = 5

@@ -16,8 +16,9 @@ from kvshim.cluster.membership.duplicate_member import RunRefused, was_refused
 from kvshim.cluster.membership.removal import refuse_removed
 from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.config.service_variables import VARIABLES, is_service_data_dir
-from kvshim.host import distributions, service_state
-from kvshim.host.distribution import DistributionSettings
+from kvshim.machine.facts import service_state
+from kvshim.machine.kubernetes import distributions
+from kvshim.machine.kubernetes.distribution import DistributionSettings
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.member_file import KEEP_NAME, MEMBER_NAME, Began, read_member
 from kvshim.store.backend.own_files import STORE, own_files

@@ -53,7 +53,7 @@ def _plan(backup_to: str | None, distribution: str | None) -> None:
     cluster runs. It only saves the plan, in /etc/kvshim/migration-plan.txt. One K3s server on
     SQLite, or one MicroK8s node, needs no plan: run `kvshim setup`.
     """
-    from kvshim.migration.plan import make_plan
+    from kvshim.machine.migration.plan import make_plan
 
     backup_to = absolute_destination(os.path.expanduser(backup_to)) if backup_to else ""
     try:
@@ -83,8 +83,8 @@ def _check(data_dir: Path, distribution: str | None) -> int:
     Creates and deletes a ConfigMap in kube-system, compares kvshim with the old store, and checks
     access and backups. Exits with 1 if a check fails.
     """
-    from kvshim.migration.check import check_migration
-    from kvshim.migration.check_line import CheckMark
+    from kvshim.machine.kubernetes.check_line import CheckMark
+    from kvshim.machine.migration.check import check_migration
 
     found, marks = installed_distribution(distribution), Counter[CheckMark]()
     with passing_bars() as bars:

@@ -70,7 +70,7 @@ from kvshim.config.service_variables import (
     service_setting,
 )
 from kvshim.config.url import Url
-from kvshim.host.service_settings import is_installed
+from kvshim.machine.facts.service_settings import is_installed
 from kvshim.node.importing.in_place import InPlaceRequest, is_in_place
 from kvshim.node.importing.options import ImportOptions, ImportReport
 from kvshim.node.startup.restored_peers import needs_own_ca

@@ -26,7 +26,7 @@ from kvshim.config.joiner_flags import retention_flags
 from kvshim.config.model import QUOTA_BYTES_DEFAULT
 from kvshim.config.own_host import can_listen_at
 from kvshim.config.url import ANYWHERE, Url, bind_problem, parse_url
-from kvshim.host import service_settings, service_state
+from kvshim.machine.facts import service_settings, service_state
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.recovery.offline.restored_member import OldCluster
 

@@ -47,9 +47,9 @@ from kvshim.config.managed_files import KEY_FLAG
 from kvshim.config.own_host import is_own_host
 from kvshim.config.service_variables import is_service_backup_dir, service_data_dir, service_setting
 from kvshim.config.url import Url, parse_url
-from kvshim.host import service_settings, service_state
-from kvshim.host.state import STATE_FLAG, Host, HostState
 from kvshim.inspection.scratch import scratch_dir
+from kvshim.machine.facts import service_settings, service_state
+from kvshim.machine.facts.state import STATE_FLAG, Host, HostState
 from kvshim.recovery.offline.offline_member import RecoverError
 from kvshim.recovery.offline.replacing import replacing
 from kvshim.recovery.offline.restored_member import RestoredMember, require_space_for

@@ -30,7 +30,7 @@ from kvshim.cli.slow_destination import require_response
 from kvshim.config.backup_url import BackupUrl
 from kvshim.config.managed_files import credentials_for
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
-from kvshim.host import service_settings
+from kvshim.machine.facts import service_settings
 
 _WHERE_FROM: Final = "Where are the backups?"
 _WHICH_KEY: Final = "Backup key, or the path of its file: "

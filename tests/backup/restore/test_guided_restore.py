@@ -33,7 +33,8 @@ from kvshim.cli.cluster.setup.choices import NotMounted
 from kvshim.cli.data import backup, restore, restore_guided
 from kvshim.cluster.joining.joiner import JoinRefused
 from kvshim.config import service_variables
-from kvshim.host import distributions, service_settings, service_state, unit_state
+from kvshim.machine.facts import service_settings, service_state, unit_state
+from kvshim.machine.kubernetes import distributions
 from kvshim.pb.etcd.rpc_pb2 import PutRequest
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -42,7 +43,7 @@ from kvshim.recovery.offline import replacing, restored_member, second_writer
 from kvshim.store.apply.members import store_members
 from kvshim.store.backend.member_file import Began, MemberNote, read_member, write_member
 from tests.backup.old_clusters import commands
-from tests.host.made_up import ON_SQLITE, MadeUpHost
+from tests.machine.facts.made_up import ON_SQLITE, MadeUpHost
 from tests.support.backups import BEGIN_MS, CLUSTER, Source
 from tests.support.certs import write_certs
 from tests.support.messages import pattern, says, wording

@@ -9,8 +9,8 @@ from contextlib import contextmanager
 import pytest
 
 from kvshim.cli.main import main
-from kvshim.host import service_settings, service_state
 from kvshim.logs import LogEvent
+from kvshim.machine.facts import service_settings, service_state
 from tests.backup.old_clusters import backups_of, commands, start_flags
 from tests.config.helpers import config_of
 from tests.store.exchange.support import save_snapshot

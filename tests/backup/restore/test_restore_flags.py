@@ -11,7 +11,7 @@ from kvshim.cli import service
 from kvshim.cli.data import restore, restore_flags
 from kvshim.config.joiner_flags import shared_flags
 from kvshim.config.url import parse_url
-from kvshim.host import service_settings, service_state
+from kvshim.machine.facts import service_settings, service_state
 from kvshim.pb.kvshim.member_pb2 import BackupRetention, Member
 from kvshim.pki.files import Pki
 from kvshim.recovery.offline.restored_member import OldCluster

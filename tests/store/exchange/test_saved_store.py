@@ -10,7 +10,7 @@ import pytest
 from kvshim.base.errors import KvshimError
 from kvshim.base.types import LeaseID
 from kvshim.cli.data import export_data, import_data
-from kvshim.host import service_settings, service_state
+from kvshim.machine.facts import service_settings, service_state
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.apply.members import cluster_of, members_of, store_cluster, store_members
 from kvshim.store.backend.member_file import Began, MemberNote, write_member

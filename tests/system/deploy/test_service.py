@@ -10,10 +10,10 @@ import pytest
 from kvshim.base.errors import KvshimError
 from kvshim.cli import service
 from kvshim.config.service_variables import variables_in, with_variables
-from kvshim.host import service_settings
-from kvshim.migration.k0s import K0s
-from kvshim.migration.k3s import K3s
-from kvshim.migration.microk8s import MicroK8s
+from kvshim.machine.facts import service_settings
+from kvshim.machine.kubernetes.k0s.steps import K0s
+from kvshim.machine.kubernetes.k3s.steps import K3s
+from kvshim.machine.kubernetes.microk8s.steps import MicroK8s
 from tests.support.messages import pattern, wording
 from tests.support.program import KVSHIM
 

@@ -21,8 +21,8 @@ from kvshim.cli.main import main
 from kvshim.cluster.operator.status_values import with_diagnosis
 from kvshim.config import service_variables
 from kvshim.config.service_variables import variables_in
-from kvshim.host import service_state
 from kvshim.logs import LogEvent
+from kvshim.machine.facts import service_state
 from tests.recovery.data_dirs import formed
 from tests.support.datastore import REPOSITORY
 from tests.support.grpc_client import EtcdClient

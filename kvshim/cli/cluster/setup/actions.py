@@ -3,7 +3,7 @@
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from kvshim.host.state import HostState
+from kvshim.machine.facts.state import HostState
 
 
 class SetupAction(Enum):

@@ -8,7 +8,7 @@ from pathlib import Path
 from kvshim.cli.cluster.client_cert import API_SERVER
 from kvshim.cli.cluster.setup.fetching import fetch
 from kvshim.cluster.membership.setup_messages import SetupRequest
-from kvshim.migration.api_server import is_outdated
+from kvshim.machine.kubernetes.api_server import is_outdated
 from kvshim.pki import operations
 from kvshim.pki.certificates import PkiError, inspect, is_issued_by_kvshim
 from kvshim.pki.client_files import ClientFiles, write_files

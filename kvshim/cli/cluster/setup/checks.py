@@ -18,8 +18,8 @@ from kvshim.cli.status_text import setup_line
 from kvshim.cluster.membership.role_steps import MemberRole
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config import Config
-from kvshim.host.causes import with_host_causes
-from kvshim.migration.sources import StoreEndpoint
+from kvshim.machine.facts.causes import with_host_causes
+from kvshim.machine.kubernetes.sources import StoreEndpoint
 from kvshim.notifications.delivery import SEND_SECONDS_MAX
 
 DATA_SECONDS_MAX: Final = 300.0

@@ -31,9 +31,9 @@ from kvshim.config.flag import Passing
 from kvshim.config.flag_tables import names_with
 from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, RETENTION_FLAGS
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
-from kvshim.host import service_settings
-from kvshim.host.state import STATE_FLAG, Host, HostState
-from kvshim.migration.move import flags_for_import, own_clusters
+from kvshim.machine.facts import service_settings
+from kvshim.machine.facts.state import STATE_FLAG, Host, HostState
+from kvshim.machine.migration.move import flags_for_import, own_clusters
 from kvshim.pki.files import Pki
 
 CLIENT_SETTINGS: Final = {"client-tls": "true", "listen-client-urls": "https://0.0.0.0:2379"}

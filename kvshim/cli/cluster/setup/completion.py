@@ -27,8 +27,8 @@ from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES, 
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.config.url import parse_url
 from kvshim.config.values import parse_duration
-from kvshim.host.state import Host, HostState
-from kvshim.migration.sources import StoreEndpoint
+from kvshim.machine.facts.state import Host, HostState
+from kvshim.machine.kubernetes.sources import StoreEndpoint
 from kvshim.pki.files import Pki
 from raft.paths import exists
 

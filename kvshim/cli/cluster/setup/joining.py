@@ -21,8 +21,8 @@ from kvshim.config.backup_url import BackupUrl
 from kvshim.config.managed_files import RETENTION_FLAGS
 from kvshim.config.own_host import is_own_host
 from kvshim.config.url import parse_url
-from kvshim.host import service_settings
-from kvshim.host.state import Host
+from kvshim.machine.facts import service_settings
+from kvshim.machine.facts.state import Host
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
 from kvshim.store.backend.member_file import WaitReason, read_member

@@ -24,13 +24,13 @@ from kvshim.cli.plan_text import save_plan, way_back_lines, wrapped
 from kvshim.cli.progress import passing_bars
 from kvshim.cli.prompts import confirm
 from kvshim.config import Config
-from kvshim.host.service_state import systemctl
-from kvshim.host.state import Host, HostState
-from kvshim.migration import preflight
-from kvshim.migration.detection import find_distribution
-from kvshim.migration.distribution import ENDPOINT, MigrationProcedure, original
-from kvshim.migration.move import Move
-from kvshim.migration.way_back import way_back
+from kvshim.machine.facts.service_state import systemctl
+from kvshim.machine.facts.state import Host, HostState
+from kvshim.machine.kubernetes.detection import find_distribution
+from kvshim.machine.kubernetes.steps import ENDPOINT, MigrationProcedure, original
+from kvshim.machine.migration import preflight
+from kvshim.machine.migration.move import Move
+from kvshim.machine.migration.way_back import way_back
 from kvshim.store.backend.member_file import Began
 from raft.paths import exists
 

@@ -26,7 +26,7 @@ from kvshim.config.service_variables import (
 )
 from kvshim.config.settings_version import VERSION_FILE, SettingsVersion
 from kvshim.config.values import parse_duration
-from kvshim.host import service_settings, service_state
+from kvshim.machine.facts import service_settings, service_state
 from raft.paths import exists
 
 

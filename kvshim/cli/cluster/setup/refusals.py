@@ -17,9 +17,9 @@ from kvshim.config import SetupFor
 from kvshim.config.backup_url import BackupUrl
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR, SERVICE_DATA_DIR, VARIABLES
 from kvshim.config.settings_version import VERSION_FILE
-from kvshim.host.distribution import UsedStore
-from kvshim.host.service_settings import is_installed
-from kvshim.host.state import STATE_FLAG, Host, HostState
+from kvshim.machine.facts.service_settings import is_installed
+from kvshim.machine.facts.state import STATE_FLAG, Host, HostState
+from kvshim.machine.kubernetes.distribution import UsedStore
 from kvshim.store.backend.member_file import Began
 from raft.paths import exists
 

@@ -14,8 +14,8 @@ from typing import Final
 from kvshim.backup.destination.access import SHARED_UID
 from kvshim.cli import service
 from kvshim.config.managed_files import MANAGED_DIR
-from kvshim.host import service_state
-from kvshim.host.state import forbids_new_cluster
+from kvshim.machine.facts import service_state
+from kvshim.machine.facts.state import forbids_new_cluster
 
 _NOBODY: Final = 65534
 

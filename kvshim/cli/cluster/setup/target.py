@@ -10,13 +10,13 @@ from kvshim.cli import systemd
 from kvshim.cli.cluster.client_cert import kubeadm_settings
 from kvshim.cli.service import as_root
 from kvshim.config import Config, SetupFor
-from kvshim.host import distributions
-from kvshim.host.k0s import storage_settings
-from kvshim.host.k3s import K3sSettings, datastore_settings
-from kvshim.host.service_state import systemctl
-from kvshim.host.state import Host
-from kvshim.host.unit_state import unit_state
-from kvshim.migration.api_server import ApiServerCertificate
+from kvshim.machine.facts.service_state import systemctl
+from kvshim.machine.facts.state import Host
+from kvshim.machine.facts.unit_state import unit_state
+from kvshim.machine.kubernetes import distributions
+from kvshim.machine.kubernetes.api_server import ApiServerCertificate
+from kvshim.machine.kubernetes.k0s.settings import storage_settings
+from kvshim.machine.kubernetes.k3s.settings import K3sSettings, datastore_settings
 from kvshim.pki.client_files import ClientFiles
 from raft.paths import exists
 

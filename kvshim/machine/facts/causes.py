@@ -1,0 +1,52 @@
+"""The problems of a node of `kvshim setup` that only a command can see, since it is sandboxed."""
+
+import os
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from kvshim.admin.status import Cause, NodeStatus, Severity
+from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import Step
+from kvshim.base.errors import KvshimError
+from kvshim.config import SetupFor
+from kvshim.config.service_variables import is_service_data_dir, service_setting
+from kvshim.machine.facts import service_state
+from kvshim.machine.kubernetes import distributions
+from kvshim.machine.kubernetes.distribution import UsedStore
+
+
+def with_host_causes(
+    status: NodeStatus, data_dir: Path, without: Collection[StatusCode] = ()
+) -> NodeStatus:
+    """The status of the node in `data_dir`, with the warnings about its machine."""
+    if os.geteuid() != 0 or not is_service_data_dir(data_dir):
+        return status
+    setup_for = service_setting("setup-for")
+    kinds = (kind for kind in distributions.DISTRIBUTIONS if kind.value == setup_for)
+    found = [cause for kind in kinds for cause in _causes(kind, status.view.member_id)]
+    found = [cause for cause in found if cause.code not in without]
+    if not found:
+        return status
+    order = list(Severity)
+    causes = sorted([*status.health.causes, *found], key=lambda cause: order.index(cause.severity))
+    return replace(status, health=replace(status.health, healthy=False, causes=causes))
+
+
+def _causes(kind: SetupFor, member_id: int) -> Iterator[Cause]:
+    with suppress(KvshimError, OSError):  # what cannot be read is unknown
+        kubernetes = distributions.read(kind)
+        if kubernetes.is_installed and kubernetes.store is UsedStore.OWN:
+            yield StatusCode.OWN_STORE.cause(
+                f"{kubernetes.name} on this machine uses a store of its own, so kvshim neither"
+                " replicates nor backs up its cluster",
+                [Step("print the steps to keep either cluster", "kvshim setup --dry-run")],
+                member_id,
+            )
+    if service_state.has_systemd() and service_state.unit_property("UnitFileState") == "disabled":
+        yield StatusCode.NOT_ENABLED.cause(
+            "the kvshim service on this machine is disabled, so it will not start after a reboot",
+            [Step("enable it", "systemctl enable kvshim")],
+            member_id,
+        )

@@ -1,0 +1,1 @@
+"""k0s: its settings, and the steps that move it to kvshim."""

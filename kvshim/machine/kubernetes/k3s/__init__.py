@@ -1,0 +1,1 @@
+"""K3s: its settings, and the steps that move it to kvshim."""

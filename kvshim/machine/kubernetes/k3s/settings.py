@@ -1,0 +1,134 @@
+"""K3s's settings. Its command line overrides its YAML files, which override its environment."""
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from kvshim.config import SetupFor
+from kvshim.machine.kubernetes.distribution import (
+    DistributionError,
+    DistributionSettings,
+    ExternalEtcd,
+    UnsupportedSettings,
+    key_prefix,
+)
+from kvshim.machine.kubernetes.foreign_settings import (
+    SettingInFile,
+    files_in,
+    flags_in,
+    parse_yaml,
+    read_text,
+    section,
+    texts,
+)
+from kvshim.machine.kubernetes.units import NO_COMMAND, read_unit, unit_files
+from kvshim.pki.client_files import ClientFiles
+from raft.paths import exists, is_dir, is_file
+
+DROP_IN_NAME: Final = "zz-kvshim.yaml"
+TLS_SETTINGS: Final = ("datastore-cafile", "datastore-certfile", "datastore-keyfile")
+_SHORT_FLAGS: Final = {"c": "config", "d": "data-dir", "s": "server"}
+_VARIABLES: Final = {
+    f"K3S_{name.upper().replace('-', '_')}": name
+    for name in ("data-dir", "datastore-endpoint", *TLS_SETTINGS)
+}
+
+
+class K3sSettings(DistributionSettings):
+    """A K3s server that systemd runs."""
+
+    kind = SetupFor.K3S
+    name = "K3s"
+    page = "docs/k3s.md"
+    unit = "k3s"
+    identity = "token"
+    reset = "k3s-uninstall.sh"
+    prefix_setting = "etcd-prefix in kube-apiserver-arg"
+
+    def __init__(self, root: Path) -> None:
+        super().__init__(root)
+        self.read(unit_files(root, self.unit))
+        self.server_dir = Path(self.text("data-dir") or root / "var/lib/rancher/k3s") / "server"
+        self.to_keep = f"K3s's token, {self.server_dir / 'token'}, and its version and settings"
+        self.db_dir = self.server_dir / "db"
+        self.prefix = key_prefix(self.passed("kube-apiserver-arg").get("etcd-prefix", ""))
+        self.kubectl = ["k3s", "kubectl"]
+        self.kubeconfig = self.server_dir / "cred/admin.kubeconfig"
+        self.certificates = root / "etc/rancher/k3s/kvshim"
+        url = self.text("datastore-endpoint")
+        is_etcd = url.startswith(("http://", "https://")) and not self.has_etcd()
+        self.etcd = ExternalEtcd(url, *map(self.text, TLS_SETTINGS)) if is_etcd else None
+        self.has_store_files = exists(self.db_dir / "state.db") or exists(
+            self.db_dir / "etcd/member"
+        )
+        self.names_database = bool(url)
+        if url and self.has_etcd():
+            self.own_store = f"ignores datastore-endpoint, because {self.db_dir / 'etcd'} exists"
+
+    @classmethod
+    def is_installed_in(cls, root: Path) -> bool:
+        return bool(unit_files(root, cls.unit))
+
+    @property
+    def embedded_etcd_settings(self) -> list[str]:
+        """Those that are set, and have no effect with an external store."""
+        names = (
+            x for x in self.settings if x in ("cluster-init", "server") or x.startswith("etcd-")
+        )
+        return [name for name in names if self.text(name) not in ("", "false")]
+
+    @property
+    def has_agent(self) -> bool:
+        """Is K3s's agent installed, which cannot run beside a server?"""
+        return bool(unit_files(self.root, "k3s-agent"))
+
+    def read(self, units: Sequence[Path], ignored: str = "") -> None:
+        command = self.command = read_unit(units) if units else NO_COMMAND
+        if "agent" in command.words[1:3]:
+            raise DistributionError(
+                f"{command.origin} does not run `k3s server`: run this command on a server"
+            )
+        if units:
+            command.require_direct("k3s", "server")
+        flags = [(_SHORT_FLAGS.get(name, name), text) for name, text in flags_in(command.words)]
+        named = command.variable("K3S_CONFIG_FILE") or dict(flags).get("config")
+        if named and not named.startswith("/"):
+            raise UnsupportedSettings(
+                f"a --config that is not an absolute path in {command.origin}"
+            )
+        config = Path(named or self.root / "etc/rancher/k3s/config.yaml")
+        self.drop_in = Path(f"{config}.d") / DROP_IN_NAME
+        drop_ins = files_in(self.drop_in.parent)
+        files = [config, *(path for path in drop_ins if path.suffix.lower() in (".yaml", ".yml"))]
+        files = [path for path in files if is_file(path) and path.name != ignored]
+        self.files = [*command.files, *files]
+        self.settings = {
+            name: [command.environment[variable]]
+            for variable, name in _VARIABLES.items()
+            if variable in command.environment
+        }
+        for path in files:
+            for key, value in section(parse_yaml(read_text(path), path)).items():
+                name = key.removesuffix("+")
+                earlier = self.settings.get(name, []) if key != name else []
+                self.settings[name] = earlier + [SettingInFile(x, path) for x in texts(value)]
+        for name, text in flags:
+            self.settings.setdefault(name, []).append(SettingInFile(text, command.origin))
+
+    def text(self, name: str) -> str:
+        values = self.settings.get(name)
+        return values[-1].text if values else ""
+
+    def passed(self, name: str) -> dict[str, str]:
+        """The flags that K3s passes on to a component."""
+        return dict(flags_in([f"--{each.text}" for each in self.settings.get(name, ())]))
+
+    def has_etcd(self) -> bool:
+        """K3s decides by this directory, before it looks at any setting."""
+        return is_dir(self.db_dir / "etcd/member/wal")
+
+
+def datastore_settings(endpoint: str, files: ClientFiles) -> list[str]:
+    """The lines of YAML that point K3s to kvshim."""
+    values = zip(("datastore-endpoint", *TLS_SETTINGS), (endpoint, *files), strict=True)
+    return [f"{name}: {value}" for name, value in values]

@@ -1,0 +1,1 @@
+"""MicroK8s: its settings, and the steps that move it to kvshim."""

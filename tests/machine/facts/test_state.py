@@ -1,0 +1,150 @@
+"""The state of a machine, and what status says about it."""
+
+import os
+from dataclasses import replace
+from unittest.mock import Mock
+
+import pytest
+
+from kvshim.admin.status import NOT_DIAGNOSED, Health, NodeStatus
+from kvshim.admin.status_codes import StatusCode
+from kvshim.machine.facts import causes, service_state
+from kvshim.machine.facts.state import HostState
+from kvshim.store.backend.member_file import Began
+from tests.machine.facts.made_up import CONFIG, DROP_IN, HAS_RUN, ON_SQLITE, SERVER, MadeUpHost
+from tests.support.distributions import k0s_files, k3s_files, microk8s_files
+
+MANIFEST = "etc/kubernetes/manifests/kube-apiserver.yaml"
+ON_POSTGRES = {CONFIG: "datastore-endpoint: postgres://k3s@db/k3s\n"}
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    return MadeUpHost.below(tmp_path, monkeypatch)
+
+
+def kubeadm(servers):
+    return {MANIFEST: f"command:\n  - kube-apiserver\n  - --etcd-servers={servers}\n"}
+
+
+@pytest.mark.parametrize("state", HostState)
+def test_reading_names_the_state_and_changes_nothing(machine, state):
+    machine.enter(state)
+    before = {path: path.stat().st_mtime_ns for path in machine.root.rglob("*")}
+    assert machine.read().state is state
+    assert {path: path.stat().st_mtime_ns for path in machine.root.rglob("*")} == before
+
+
+@pytest.mark.parametrize(
+    ("kind", "files", "without_data", "with_data"),
+    [
+        ("k3s", k3s_files(), "FRESH", "UNSERVED"),
+        ("k3s", DROP_IN, "FRESH", "UNSERVED"),
+        ("k3s", {"etc/rancher/k3s/kvshim/client.crt": ""}, "DATA_LOST", "UNSERVED"),
+        ("k3s", {**HAS_RUN, **DROP_IN}, "DATA_LOST", "NODE"),
+        ("k3s", {**ON_SQLITE, **DROP_IN}, "DATA_LOST", "NODE"),
+        (
+            "k3s",
+            {**HAS_RUN, **DROP_IN, f"{SERVER}/db/etcd/member/wal/0": ""},
+            "OTHER_STORE",
+            "BYPASSED",
+        ),
+        ("k3s", ON_POSTGRES, "OTHER_STORE", "BYPASSED"),
+        ("k3s", {CONFIG: "datastore-endpoint: https://192.0.2.9:2379"}, "OTHER_STORE", "BYPASSED"),
+        ("k0s", {}, "FRESH", "UNSERVED"),
+        ("k0s", {**k0s_files(), "var/lib/k0s/etcd/member/wal": ""}, "OTHER_STORE", "BYPASSED"),
+        ("microk8s", microk8s_files(), "OTHER_STORE", "BYPASSED"),
+        ("kubeadm", {}, "FRESH", "UNSERVED"),
+        ("kubeadm", kubeadm("https://192.0.2.9:2379,https://127.0.0.1:2379"), "DATA_LOST", "NODE"),
+        ("kubeadm", kubeadm("https://192.0.2.9:2379"), "OTHER_STORE", "NODE"),
+        (
+            "kubeadm",
+            {**kubeadm("https://127.0.0.1:2379"), "etc/kubernetes/manifests/etcd.yaml": ""},
+            "OTHER_STORE",
+            "BYPASSED",
+        ),
+    ],
+)
+def test_distribution_decides_the_state(machine, kind, files, without_data, with_data):
+    machine.kind = kind
+    machine.write(files)
+    assert machine.read().state is HostState[without_data]
+    machine.add_data()
+    assert machine.read().state is HostState[with_data]
+
+
+@pytest.mark.parametrize(
+    ("state", "began", "begins"),
+    [
+        (HostState.FRESH, Began.FOUNDED, True),
+        (HostState.UNSERVED, Began.FOUNDED, True),
+        (HostState.UNSERVED, Began.RESTORED, False),
+        (HostState.NODE, Began.FOUNDED, False),
+    ],
+)
+def test_only_a_first_setup_begins_a_cluster(machine, state, began, begins):
+    machine.enter(state, began)
+    assert machine.read().begins_cluster is begins
+
+
+@pytest.fixture
+def codes(machine, monkeypatch):
+    """The codes that status adds to a healthy node of `setup`, as root."""
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(causes, "is_service_data_dir", lambda _: True)
+    monkeypatch.setattr(causes, "service_setting", lambda _: machine.kind)
+    monkeypatch.setattr(service_state, "has_systemd", lambda: True)
+    monkeypatch.setattr(service_state, "unit_property", lambda _: "enabled")
+
+    def added():
+        healthy = replace(NOT_DIAGNOSED, can_write=True, can_read=True, healthy=True)
+        status = NodeStatus(Mock(member_id=1), (), None, health=healthy)
+        health: Health = causes.with_host_causes(status, machine.data_dir).health
+        assert (health.healthy, health.can_write) == (not health.causes, True)
+        return [cause.code for cause in health.causes]
+
+    return added
+
+
+@pytest.mark.parametrize("files", [ON_SQLITE, {**HAS_RUN, **ON_POSTGRES}])
+def test_status_warns_of_a_distribution_on_its_own_store(machine, codes, files):
+    machine.write(files)
+    assert codes() == [StatusCode.OWN_STORE]
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {},
+        k3s_files(),
+        {**ON_SQLITE, **DROP_IN},
+        {f"{SERVER}/db/state.db": ""},
+        {**ON_SQLITE, CONFIG: "not: [yaml"},
+        {**HAS_RUN, CONFIG: "datastore-endpoint: https://192.0.2.9:2379"},
+    ],
+    ids=["absent", "not run", "connected", "left over", "unreadable", "load balancer"],
+)
+def test_status_does_not_warn_without_proof(machine, codes, files):
+    machine.write(files)
+    assert codes() == []
+
+
+def test_kubeadm_behind_a_load_balancer_is_known_by_its_ca(machine):
+    machine.kind = "kubeadm"
+    ca = f"  - --etcd-cafile={machine.root}/etc/kubernetes/pki/kvshim/ca.crt\n"
+    machine.write({MANIFEST: kubeadm("https://192.0.2.9:2379")[MANIFEST] + ca})
+    assert machine.read().state is HostState.DATA_LOST
+
+
+def test_status_looks_only_as_root_and_at_a_node_of_setup(machine, codes, monkeypatch):
+    machine.write(ON_SQLITE)
+    machine.kind = ""
+    assert codes() == []
+    machine.kind = "k3s"
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    assert codes() == []
+
+
+def test_status_warns_of_a_disabled_service(codes, monkeypatch):
+    monkeypatch.setattr(service_state, "unit_property", lambda _: "disabled")
+    assert codes() == [StatusCode.NOT_ENABLED]
