@@ -26,7 +26,7 @@ from bench.aged_backups import HOUR_FILES, Age, Past, skip_a_year_of_entries
 from bench.usage import peak_mib
 from kvshim.backup.layout.names import CHANGES, VERIFIED
 from kvshim.backup.layout.times import format_start
-from kvshim.cli.admin_options import node_at
+from kvshim.machine.facts.local_node import node_at
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.backup.mock_s3 import URL, MockS3, mock_s3
 from tests.support.datastore import Datastore, Kind

@@ -9,8 +9,8 @@ import pytest
 
 from conformance.certificates.issuing import Pair
 from conformance.certificates.probes import presenting, running
-from kvshim.cli.admin_options import node_at
 from kvshim.cluster.operator.refusal_causes import refusal_causes
+from kvshim.machine.facts.local_node import node_at
 from kvshim.pki.decoding import decode_file
 from kvshim.pki.refused import RefusedCertificates
 from kvshim.pki.served import ServedCertificates

@@ -34,7 +34,7 @@ from conformance.real_cluster.production_steps import (
 )
 from conformance.real_cluster.session import Session
 from conformance.real_cluster.story import Story
-from kvshim.cli.cluster.status import NEEDS_ATTENTION
+from kvshim.machine.facts.verdict import NEEDS_ATTENTION
 
 COMMANDS_MAX = 13
 

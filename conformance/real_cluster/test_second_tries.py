@@ -19,7 +19,7 @@ from conformance.real_cluster.production_steps import run
 from conformance.real_cluster.session import Session
 from conformance.real_cluster.story import Story
 from kvshim.admin.status_codes import StatusCode
-from kvshim.cli.cluster.status import NEEDS_ATTENTION
+from kvshim.machine.facts.verdict import NEEDS_ATTENTION
 from tests.support.messages import says, wording
 
 SETUP, INSTALL_K3S = "sudo kvshim setup --for k3s", "curl -sfL https://get.k3s.io | sh -"

@@ -12,8 +12,8 @@ from conformance.snapshots.importing import run_import
 from conformance.snapshots.in_place import keys_of, refused, restore_into, served
 from kvshim.admin.status import Severity
 from kvshim.admin.status_codes import StatusCode
-from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.store.backend.member_file import change_member
 from tests.support.datastore import Datastore, Kind
 from tests.support.messages import says, wording

@@ -10,7 +10,7 @@ import pytest
 from conformance.snapshots.in_place import listing, refused, restore_into
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import KvshimError
-from kvshim.cli.cluster.status import ask_node
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.pb.etcd import rpc_pb2
 from tests.support.program import KVSHIM
 from tests.support.terminal import command_in, paste, steps_in

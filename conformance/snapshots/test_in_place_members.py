@@ -10,7 +10,7 @@ from conformance.snapshots.in_place import keys_of, listing, refused, restore_in
 from kvshim.admin.status import Severity
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import KvshimError
-from kvshim.cli.cluster.status import ask_node
+from kvshim.machine.facts.local_node import ask_node
 from tests.support.authority import Authority
 from tests.support.datastore import ETCDCTL, Datastore, Kind, start_together
 from tests.support.messages import says, wording

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import IntEnum
 from pathlib import Path
-from typing import Self
+from typing import Final, Self
 
 from kvshim.base.advice import Advice, Step, one_line, steps_of
 
@@ -604,3 +604,13 @@ def os_errors_as(kind: Callable[[str], Exception], what: str) -> Iterator[None]:
         yield
     except OSError as error:
         raise kind(f"{what}: {error.strerror or error}") from error
+
+
+class CommandUsageError(KvshimError):
+    """The command line is invalid."""
+
+    exit_code = 2
+
+
+STOPPED_CODE: Final = 130
+"""Exit code of a command that was interrupted by a signal."""

@@ -8,7 +8,7 @@ apply `printable` to everything. A value inside an advised command goes through 
 import re
 import shlex
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 _UNPRINTABLE: Final = re.compile(
@@ -111,3 +111,10 @@ def member_argument(name: str, member_id: int) -> str:
     """A member in an advised command: its quoted name, or its id if the name cannot be typed."""
     can_be_typed = name and printable(name) == name and not name.startswith("-")
     return shell(name) if can_be_typed else f"{member_id:x}"
+
+
+def table(rows: Sequence[Sequence[str]]) -> list[str]:
+    """Lines with aligned columns. Cells are never wrapped or truncated, since users copy them."""
+    cells = [list(map(printable, row)) for row in rows]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    return ["  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in cells]

@@ -9,27 +9,21 @@ from pathlib import Path
 import click
 
 from kvshim.base.advice import Step
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.base.text import shell
 from kvshim.cli.output import say
-from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, owners_of
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, owners_of
 from kvshim.cluster.operator.local_nodes import main_process_data_dir, running_data_dirs
 from kvshim.config.normalize import expand_path, resolve_data_dir
 from kvshim.config.service_variables import SERVICE_DATA_DIR, service_data_dir
+from kvshim.machine.facts.permissions import may_read
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.member_file import Began, read_member
 from kvshim.store.backend.own_files import OF_A_MEMBER, own_files
 from raft.paths import exists, is_dir
 from raft.storage.entry_file import entries_path
 
-CALL_SECONDS_MAX = 30.0
 _MISTAKEN_VARIABLE = "KVSHIM_DATA_DIR"
-
-
-class CommandUsageError(KvshimError):
-    """The command line is invalid."""
-
-    exit_code = 2
 
 
 def _check_data_dir(context: click.Context, parameter: click.Parameter, directory: Path) -> Path:
@@ -39,7 +33,7 @@ def _check_data_dir(context: click.Context, parameter: click.Parameter, director
         raise CommandUsageError(
             f"{_MISTAKEN_VARIABLE} is not a kvshim variable: set ETCD_DATA_DIR instead"
         )
-    if not _may_read(directory):
+    if not may_read(directory):
         raise KvshimError(
             f"only {owners_of(directory)} can access the data directory {directory}: run this"
             " command with sudo"
@@ -49,21 +43,6 @@ def _check_data_dir(context: click.Context, parameter: click.Parameter, director
             f"{directory} is not a directory: pass the node's data directory in --data-dir"
         )
     return directory
-
-
-def _may_read(path: Path) -> bool:
-    """May this user read a file or directory? True for a missing one."""
-    try:
-        needed = os.R_OK | os.X_OK if is_dir(path) else os.R_OK
-        return not exists(path) or os.access(path, needed)
-    except PermissionError:  # on a parent directory
-        return False
-
-
-def refuse_unreadable(path: Path) -> None:
-    """Raise `KvshimError` for a file or directory that this user may not read."""
-    if not _may_read(path):
-        raise KvshimError(f"cannot read {path}: Permission denied: run this command with sudo")
 
 
 class FilePath(click.Path):
@@ -127,7 +106,7 @@ def _default_or_only(paths: Sequence[Path]) -> Path | None:
 
 
 def _has_own_files(directory: Path) -> bool:
-    return _may_read(directory) and bool(own_files(directory, *OF_A_MEMBER))
+    return may_read(directory) and bool(own_files(directory, *OF_A_MEMBER))
 
 
 def _has_never_served(directory: Path) -> bool:
@@ -245,8 +224,3 @@ class _Runnable(click.Command):
 def click_command(name: str) -> Callable[[Callable[..., object]], Callable[[Sequence[str]], int]]:
     """Make a function with click's options the `run(arguments)` of its module."""
     return click.command(name, cls=_Runnable)
-
-
-def node_at(data_dir: Path, seconds_max: float = CALL_SECONDS_MAX) -> AdminClient:
-    """A client for the node that runs on a data directory, with a time limit for each call."""
-    return AdminClient(data_dir / SOCKET_NAME, seconds_max)

@@ -25,9 +25,9 @@ from kvshim.backup.layout.catalog import clusters
 from kvshim.backup.layout.encryption import Keyring, keys_in
 from kvshim.backup.layout.histories import History
 from kvshim.backup.layout.names import PIN_NAME, cluster_named
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.base.text import shell
-from kvshim.cli.admin_options import CommandUsageError, FilePath, node_at, refuse_unreadable
+from kvshim.cli.admin_options import FilePath
 from kvshim.cli.output import say
 from kvshim.cli.slow_destination import require_response
 from kvshim.cluster.operator.admin_socket import AdminError, NoAnswer
@@ -35,6 +35,8 @@ from kvshim.config.backup_url import BackupUrl, check_backup_url
 from kvshim.config.managed_files import CONNECTION_VARIABLE
 from kvshim.config.normalize import normalize_variable
 from kvshim.config.service_variables import is_service_data_dir, service_setting, service_variables
+from kvshim.machine.facts.local_node import node_at
+from kvshim.machine.facts.permissions import refuse_unreadable
 from kvshim.store.backend.member_file import read_member
 from raft.paths import exists, is_dir
 

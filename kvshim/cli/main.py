@@ -15,13 +15,11 @@ from pathlib import Path
 from typing import Final, NoReturn, cast
 
 from kvshim.base.advice import ERROR_PREFIX, printed
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import STOPPED_CODE, KvshimError
 from kvshim.base.lazy import collector_paused
 from kvshim.cli.output import say
 from kvshim.cli.signal_exit import exit_now, exit_on_hangup, exit_on_signals
 
-STOPPED_CODE: Final = 130
-"""Exit code of a command that was interrupted by a signal."""
 _DISK_FULL: Final = (
     "no space is left on the disk, so the command did not finish: free up space, and run it again"
 )

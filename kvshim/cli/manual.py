@@ -6,7 +6,7 @@ from typing import Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.manual import pages
-from kvshim.cli.output import table
+from kvshim.base.text import table
 from kvshim.config.errors import UsageError
 from kvshim.config.flag_tables import nearest_of
 

@@ -4,7 +4,7 @@ import json
 import os
 import re
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import IntEnum
@@ -80,10 +80,3 @@ def _shows_colour(stream: TextIO) -> bool:
 def say_json(value: object, indent: int | None = 2) -> None:
     """Print `value` as JSON, in ASCII."""
     say(*json.dumps(value, indent=indent).splitlines(), styles={})
-
-
-def table(rows: Sequence[Sequence[str]]) -> list[str]:
-    """Lines with aligned columns. Cells are never wrapped or truncated, since users copy them."""
-    cells = [list(map(printable, row)) for row in rows]
-    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    return ["  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in cells]

@@ -6,9 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from kvshim.base.errors import KvshimError, os_errors_as
-from kvshim.base.text import format_size
+from kvshim.base.text import format_size, table
 from kvshim.cli import service, systemd
-from kvshim.cli.output import table
 
 if TYPE_CHECKING:  # the library loads grpc, which help and completion do not need
     from kvshim.machine.kubernetes.steps import Distribution, MigrationProcedure, MigrationStep

@@ -6,8 +6,7 @@ import sys
 from collections.abc import Collection
 from typing import Final
 
-from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import CommandUsageError
+from kvshim.base.errors import CommandUsageError, KvshimError
 
 PASSWORD_VARIABLE: Final = "ETCDCTL_PASSWORD"
 """The variable that etcdctl uses."""

@@ -17,27 +17,21 @@ from typing import BinaryIO, Final
 import click
 
 from kvshim.advice.detection import own_pod
-from kvshim.base.errors import KvshimError, os_errors_as
+from kvshim.base.errors import CommandUsageError, KvshimError, os_errors_as
 from kvshim.base.json_values import to_json
 from kvshim.base.launch import UNIT, in_container
-from kvshim.base.text import format_size, printable, shell, utc
+from kvshim.base.text import format_size, printable, shell, table, utc
 from kvshim.base.threads import start_thread
 from kvshim.cli import status_text, version
-from kvshim.cli.admin_options import (
-    CommandUsageError,
-    FilePath,
-    click_command,
-    data_dir_option,
-    data_dir_to_read,
-)
-from kvshim.cli.cluster.status import ask_node
+from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, data_dir_to_read
 from kvshim.cli.cluster.stopped_node import explained
-from kvshim.cli.output import say, table
+from kvshim.cli.output import say
 from kvshim.cli.report_settings import NodeSettings, redacted
 from kvshim.cluster.operator.admin_socket import NotRunning
 from kvshim.cluster.operator.local_nodes import process_of
 from kvshim.config.service_variables import is_service_data_dir
 from kvshim.config.values import parse_strings
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.store.backend.disk_reserve import disk_usage, existing, is_read_only
 from raft.mounts import read_mounts
 from raft.paths import is_file

@@ -20,12 +20,10 @@ from typing import Final
 from kvshim.admin.calls import STATUS, StatusRequest
 from kvshim.base.text import shell
 from kvshim.cli import systemd
-from kvshim.cli.admin_options import node_at
 from kvshim.cli.commands import Syntax
 from kvshim.cli.output import say
 from kvshim.cli.service_protections import refuse_new_drops
 from kvshim.cli.service_urls import share_url_files, unusable_url_files
-from kvshim.cli.status_text import BACKUP_ADVICE
 from kvshim.cli.systemd import ServiceError, quoted
 from kvshim.cluster.operator.admin_socket import AdminError, NotBegun
 from kvshim.config import ClusterState, LoadedConfig, UsageError, load
@@ -44,6 +42,8 @@ from kvshim.config.service_variables import (
 )
 from kvshim.config.values import parse_strings
 from kvshim.machine.facts import service_settings, service_state
+from kvshim.machine.facts.local_node import node_at
+from kvshim.machine.facts.verdict import BACKUP_ADVICE
 from kvshim.store.backend.datadir import DataDir, InUse, require_mounted, unrelated_files
 from kvshim.store.backend.member_file import Began, read_member
 from raft.paths import exists, is_dir
@@ -124,11 +124,6 @@ def warn_of_failing_backups(flags: Sequence[str]) -> None:
         if not view.leader_id or (own and (own[0].error or own[0].sent_ms)):
             return
         time.sleep(0.2)
-
-
-def as_root(command: str) -> str:
-    """The command for another machine. Where root works without sudo, that may not be installed."""
-    return f"sudo {command}" if "SUDO_USER" in os.environ else command
 
 
 def require_root_and_systemd() -> None:

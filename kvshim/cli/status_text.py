@@ -7,12 +7,10 @@ from itertools import groupby
 from typing import Final
 
 from kvshim.admin.status import (
-    FRONT_END,
     BackupReport,
     Cause,
     ClientView,
     EndpointStatus,
-    Health,
     LastBackup,
     MemberStatus,
     MemberSummary,
@@ -25,14 +23,15 @@ from kvshim.admin.status import (
 )
 from kvshim.admin.status_codes import StatusCode, as_printed
 from kvshim.base.advice import STEP_PREFIX
-from kvshim.base.text import ago, format_size, name_or_id
+from kvshim.base.text import ago, format_size, name_or_id, table
 from kvshim.base.version import AUTOMATIC_VERSION
-from kvshim.cli.output import LABELS, Style, table
+from kvshim.cli.output import LABELS, Style
 from kvshim.config.service_variables import is_service_backup_dir
-
-BACKUP_ADVICE: Final = (
-    "Continuous backups are off: to turn them on, give every member --backup-to=FOLDER or"
-    " --backup-to=s3://BUCKET/PATH"
+from kvshim.machine.facts.verdict import (
+    BACKUP_ADVICE,
+    are_front_ends,
+    may_fail,
+    verdict_word,
 )
 
 SERVICE_BACKUP_ADVICE: Final = (
@@ -95,46 +94,10 @@ def headline(status: Status) -> str:
     view, health = status.view, status.health
     parts = [f"Writes: {_answer(health.can_write)}", f"Reads: {_answer(health.can_read)}"]
     if len(view.members) > 1:
-        who = "Front ends" if _are_front_ends(view) else "Voters"
+        who = "Front ends" if are_front_ends(view) else "Voters"
         reached = f"{view.quorum.voters_reached} of {view.quorum.voters} reached"
-        parts.append(f"{who}: {reached}, {_may_fail(view)}")
-    return "   ".join([_verdict(health), *parts])
-
-
-def _verdict(health: Health) -> str:
-    """The words of monitoring checks, for the exit codes 0, 5 and 3 of --check."""
-    return "OK" if health.healthy else "WARNING" if health.can_write else "CRITICAL"
-
-
-def _are_front_ends(view: View) -> bool:
-    """Is the cluster's log in PostgreSQL?"""
-    return any(member.role == FRONT_END for member in view.members)
-
-
-def _may_fail(view: View) -> str:
-    """Number of failures tolerated; members not asked, or an unseen tie-breaker, may add to it."""
-    unknown = any(member.role == "voter" and member.reached is None for member in view.members)
-    if isinstance(view, ClientView) and not _are_front_ends(view):
-        unknown |= view.quorum.voters_reached == view.quorum.voters == 2
-    return f"{view.quorum.failures_tolerated} {'or more ' if unknown else ''}may fail"
-
-
-def check_line(status: Status) -> str:
-    """The line of --check, with the most severe cause and its advice."""
-    view, health = status.view, status.health
-    if health.healthy:
-        who = "front ends" if _are_front_ends(view) else "voters"
-        return f"OK: writes and reads succeed; of {view.quorum.voters} {who} {_may_fail(view)}"
-    first, *others = (cause for cause in health.causes if cause.severity is not Severity.INFO)
-    more = f" (and {len(others)} more: kvshim status)" if others else ""
-    return f"{_verdict(health)}: {first.text}; {first.advice}{more}"
-
-
-def setup_line(status: NodeStatus) -> str:
-    """The last line of `kvshim setup`. That of --check keeps its form, since scripts read it."""
-    if status.health.healthy and status.view.quorum.voters == 1:
-        return "OK: writes and reads succeed, for as long as the only voter runs"
-    return check_line(status)
+        parts.append(f"{who}: {reached}, {may_fail(view)}")
+    return "   ".join([verdict_word(health), *parts])
 
 
 def _answer(yes: bool) -> str:  # noqa: FBT001
@@ -215,7 +178,7 @@ def _node_details(status: NodeStatus, backup_advice: str, *, shows_all: bool) ->
         yield from (_continuous_backups([r], view.members) for r in backups if r not in local)
         for alike in [[each] for each in local] if shows_all or not local else [local]:
             yield _continuous_backups(alike, view.members) + _LOCAL_BACKUPS
-    elif _are_front_ends(view):  # they keep their data, and its backups, in the database
+    elif are_front_ends(view):  # they keep their data, and its backups, in the database
         return
     elif (status.backup_configured or view.backups) and not _is_rehearsal(status):
         yield f"Backups: {_NO_RESTORE_POINT}"

@@ -5,8 +5,6 @@ from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta
 from typing import Final
 
-from kvshim.base.text import format_age as format_seconds
-
 _UNITS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
 _SPELLINGS: Final = re.compile(
     r"(\d+(?:\.\d+)?)\s*"
@@ -142,11 +140,3 @@ def _without_zone(text: str, local: str, universal: str) -> str:
         f"{text!r} has no time zone: write {local} if it is this machine's time, {universal} if it"
         " is UTC"
     )
-
-
-def format_age(time_ms: int, now: datetime) -> str:
-    """The rough age of a time, such as `5m ago`."""
-    seconds = int(now.astimezone(UTC).timestamp()) - time_ms // 1000
-    if seconds < -_UNITS["m"]:
-        return "in the future"
-    return f"{format_seconds(max(0, seconds))} ago"

@@ -17,6 +17,9 @@ from kvshim.pki.files import Pki, certificate_in
 from raft.fsync import sync_file
 from raft.paths import exists
 
+API_SERVER: Final = "kube-apiserver"
+"""The default name in a client's certificate."""
+
 _CA: Final = "ca.crt"
 _CERTIFICATE: Final = "client.crt"
 _KEY: Final = "client.key"

@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from kvshim.cli.cancellation import CommandStopped, run_cancellable
+from kvshim.base.cancellation import CommandStopped, run_cancellable
 from tests.support.messages import pattern, wording
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from kvshim.admin.status import Severity
-from kvshim.cli.cluster.status import ask_node
+from kvshim.machine.facts.local_node import ask_node
 from tests.support.datastore import Datastore, Kind
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until

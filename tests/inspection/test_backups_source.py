@@ -18,8 +18,7 @@ from kvshim.backup.layout.markers import Gap, HistoryId, Mark, Predecessor, Time
 from kvshim.backup.layout.names import PRUNED, FullBackupName
 from kvshim.backup.layout.times import format_start
 from kvshim.backup.restore.restore_selection import BackupNotFound, SeveralClusters
-from kvshim.base.errors import KvshimError, Outdated, StorageError
-from kvshim.cli.main import STOPPED_CODE
+from kvshim.base.errors import STOPPED_CODE, KvshimError, Outdated, StorageError
 from kvshim.inspection import backup_reader
 from kvshim.inspection.backups_source import BackupsSource, OwnCluster
 from kvshim.inspection.joined_source import RELIST_SECONDS, JoinedSource

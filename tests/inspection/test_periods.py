@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvshim.cli.admin_options import CommandUsageError
+from kvshim.base.errors import CommandUsageError
 from kvshim.cli.inspecting.source_options import refuse_reversed
 from kvshim.inspection.history import HistoryQuery, history
 from kvshim.inspection.inspector import BadName, Inspector

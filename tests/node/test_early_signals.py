@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from kvshim.cli.main import STOPPED_CODE
+from kvshim.base.errors import STOPPED_CODE
 from tests.support.process import inherited_environment
 from tests.support.program import KVSHIM
 

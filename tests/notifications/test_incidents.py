@@ -6,8 +6,8 @@ from functools import partial
 import grpc
 import pytest
 
-from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import ask_node
 from tests.support.terminal import commands_in, paste, paste_all
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client, put

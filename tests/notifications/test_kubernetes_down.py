@@ -8,8 +8,8 @@ from contextlib import contextmanager, suppress
 import grpc
 import pytest
 
-from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import ask_node
 from tests.support.datastore import Datastore, Kind
 from tests.support.program import KVSHIM
 from tests.support.verdicts import wait_for_verdict

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from kvshim.admin.status import Cause, Severity
-from kvshim.cli.cluster.status import ask_node
 from kvshim.cluster.operator.admin_socket import AdminError
+from kvshim.machine.facts.local_node import ask_node
 from tests.support.waiting import wait_until
 
 

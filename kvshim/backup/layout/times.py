@@ -1,8 +1,10 @@
 """The times of restore points, printed in a form that `restore --at` accepts. Pure."""
 
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from typing import Final
 
+from kvshim.base.text import format_age as format_seconds
 from kvshim.base.text import utc
 
 STEP_BACK_MS_MAX: Final = 5_000
@@ -31,3 +33,11 @@ def format_start(time_ms: int) -> str:
 def format_moment(time_ms: int) -> str:
     """With milliseconds."""
     return f"{format_time(time_ms)[:-1]}.{time_ms % 1000:03}Z"
+
+
+def format_age(time_ms: int, now: datetime) -> str:
+    """The rough age of a time, such as `5m ago`."""
+    seconds = int(now.astimezone(UTC).timestamp()) - time_ms // 1000
+    if seconds < -60:
+        return "in the future"
+    return f"{format_seconds(max(0, seconds))} ago"

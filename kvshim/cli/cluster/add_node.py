@@ -11,15 +11,9 @@ from pathlib import Path
 import click
 
 from kvshim.admin.calls import ADD_NODE, AddNodeRequest
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.cli import service
-from kvshim.cli.admin_options import (
-    CommandUsageError,
-    click_command,
-    data_dir_option,
-    data_dir_to_change,
-    node_at,
-)
+from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.cluster.replaced_clusters import replacing_options
 from kvshim.cli.distributions import added_node_lines, microk8s_join
 from kvshim.cli.output import say
@@ -35,6 +29,7 @@ from kvshim.config.service_variables import (
 )
 from kvshim.config.url import is_local
 from kvshim.machine.facts import service_settings
+from kvshim.machine.facts.local_node import node_at
 from kvshim.store.backend.member_file import read_member
 
 

@@ -13,10 +13,10 @@ from typing import Annotated
 import click
 
 from kvshim.base.json_values import HEX, to_json
-from kvshim.base.text import utc
+from kvshim.base.text import table, utc
 from kvshim.cli.admin_options import data_dir_option, data_dir_to_read, output_option, run_command
 from kvshim.cli.cluster.missing_certs import why_none
-from kvshim.cli.output import say, say_json, table
+from kvshim.cli.output import say, say_json
 from kvshim.machine.facts.api_server_certificate import api_server_certificates
 from kvshim.pki.certificates import CertificateInfo, PkiError, inspect
 from kvshim.pki.files import Pki, certificate_in

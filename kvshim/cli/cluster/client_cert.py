@@ -4,7 +4,6 @@ The command runs on a voter and reads its files, so the node need not run. A run
 addresses on which clients reach the members.
 """
 
-import json
 import sys
 import time
 from collections.abc import Sequence
@@ -15,25 +14,20 @@ import click
 
 from kvshim.admin.calls import STATUS, StatusRequest
 from kvshim.base.errors import KvshimError
-from kvshim.base.text import printable_json, shell
-from kvshim.cli.admin_options import (
-    FilePath,
-    click_command,
-    data_dir_option,
-    data_dir_to_change,
-    node_at,
-)
+from kvshim.base.text import shell
+from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.cluster.missing_certs import why_none
 from kvshim.cli.distributions import unread_folder_lines
 from kvshim.cli.output import say
+from kvshim.machine.facts.local_node import node_at
+from kvshim.machine.kubernetes.kubeadm import kubeadm_settings
 from kvshim.pki.certificates import PkiError, inspect
 from kvshim.pki.client_ca import CLIENT_VALIDITY, ClientAuthority
-from kvshim.pki.client_files import FILE_NAMES, issue_into
+from kvshim.pki.client_files import API_SERVER, FILE_NAMES, issue_into
 from kvshim.pki.clock import is_set
 from kvshim.pki.files import Pki
 
 _PLACEHOLDER_URL: Final = "https://HOST:2379"
-API_SERVER: Final = "kube-apiserver"
 _DAYS_MAX: Final = 20 * 365
 _ASK_SECONDS_MAX: Final = 5.0
 
@@ -123,22 +117,3 @@ def _settings(folder: Path, servers: Sequence[str]) -> list[str]:
         "kubeadm, in its ClusterConfiguration:",
         *kubeadm_settings(folder, servers),
     ]
-
-
-def kubeadm_settings(folder: Path, servers: Sequence[str]) -> list[str]:
-    """The indented lines of YAML for an external etcd."""
-    ca, certificate, key = (folder / name for name in FILE_NAMES)
-    return [
-        "  etcd:",
-        "    external:",
-        f"      endpoints: [{', '.join(map(_yaml, servers))}]",
-        f"      caFile: {_yaml(ca)}",
-        f"      certFile: {_yaml(certificate)}",
-        f"      keyFile: {_yaml(key)}",
-    ]
-
-
-def _yaml(value: object) -> str:
-    """A path or URL as a YAML string. If a shell needs no quotes for it, YAML does not either."""
-    text = str(value)
-    return text if shell(text) == text else printable_json(json.dumps(text, ensure_ascii=False))

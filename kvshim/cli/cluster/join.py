@@ -15,11 +15,11 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from kvshim.base.cancellation import run_cancellable
+from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import shell
 from kvshim.cli import service
-from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.become_node import become_node
-from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.cluster.replaced_clusters import REPLACE_CLUSTER, parse_cluster_ids
 from kvshim.cli.commands import Option, Syntax
 from kvshim.cli.output import say

@@ -6,17 +6,13 @@ from typing import Final
 import click
 
 from kvshim.admin.calls import MOVE, MoveRequest
-from kvshim.cli.admin_options import (
-    CommandUsageError,
-    click_command,
-    data_dir_option,
-    data_dir_to_change,
-    node_at,
-)
+from kvshim.base.errors import CommandUsageError
+from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.output import say
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config.build_datastore import check_schema
 from kvshim.config.datastore_url import SCHEMA_DEFAULT, check_public_url, with_schema
+from kvshim.machine.facts.local_node import node_at
 from kvshim.store.backend.member_file import read_member
 
 MOVE_SECONDS_MAX: Final = 3600.0

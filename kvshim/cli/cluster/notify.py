@@ -11,10 +11,11 @@ import click
 
 from kvshim.admin.calls import NOTIFY_TEST, Empty
 from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import data_dir_option, data_dir_to_read, node_at, run_command
+from kvshim.cli.admin_options import data_dir_option, data_dir_to_read, run_command
 from kvshim.cli.output import say
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config.build_notify import url_file
+from kvshim.machine.facts.local_node import node_at
 from kvshim.notifications.delivery import SEND_SECONDS_MAX, recipients_of, try_all
 from kvshim.notifications.messages import signature, trial_message
 

@@ -6,10 +6,11 @@ from pathlib import Path
 import click
 
 from kvshim.admin.calls import REMOVE_NODE, MemberRequest, RemoveNodeReply
-from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change, node_at
+from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.distributions import removed_node_lines
 from kvshim.cli.output import say
 from kvshim.cluster.operator.admin_socket import AdminError
+from kvshim.machine.facts.local_node import node_at
 from kvshim.pki.files import Pki
 from kvshim.store.backend.member_file import read_member
 

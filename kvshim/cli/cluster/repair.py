@@ -6,8 +6,9 @@ import click
 
 from kvshim.admin.calls import REPAIR, MemberRequest
 from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change, node_at
+from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.output import say
+from kvshim.machine.facts.local_node import node_at
 
 REPAIR_SECONDS_MAX = 2 * 3600.0
 

@@ -5,8 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import CommandUsageError
+from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.store.backend.member_file import Began, MemberNote, read_member
 from kvshim.store.backend.own_files import BACKUPS_NAME
 

@@ -10,9 +10,9 @@ from kvshim.cli.admin_options import (
     data_dir_option,
     data_dir_to_change,
     data_dir_to_read,
-    node_at,
 )
 from kvshim.cli.output import say
+from kvshim.machine.facts.local_node import node_at
 
 
 @click_command("roles")

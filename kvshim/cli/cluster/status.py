@@ -12,34 +12,27 @@ from typing import Any, Final, NoReturn
 
 import click
 
-from kvshim.admin.calls import STATUS, StatusRequest
-from kvshim.admin.status import NodeStatus, Status
+from kvshim.admin.status import Status
 from kvshim.advice.detection import own_pod
+from kvshim.base.errors import CommandUsageError
 from kvshim.base.json_values import to_json
 from kvshim.base.text import utc
 from kvshim.cli.admin_options import (
-    CommandUsageError,
     click_command,
     data_dir_to_read,
     data_dir_unless,
     hidden_service_steps,
-    node_at,
     output_option,
 )
 from kvshim.cli.output import say, say_json
 from kvshim.cli.prompts import PASSWORD_VARIABLE, ask_password
 from kvshim.cli.signal_exit import exit_on_signals
-from kvshim.cli.status_text import BACKUP_ADVICE, SERVICE_BACKUP_ADVICE, STYLES, check_line, lines
+from kvshim.cli.status_text import SERVICE_BACKUP_ADVICE, STYLES, lines
 from kvshim.cluster.operator.admin_socket import AdminError, NotRunning
 from kvshim.config.service_variables import is_service_data_dir
 from kvshim.machine.facts.causes import with_host_causes
-
-CANNOT_WRITE: Final = 3
-NEEDS_ATTENTION: Final = 5
-"""Exit codes that scripts rely on."""
-
-STATUS_SECONDS_MAX: Final = 10.0
-"""A node answers within two seconds, on a slow disk within eight. A slower node counts as hung."""
+from kvshim.machine.facts.local_node import ask_node
+from kvshim.machine.facts.verdict import BACKUP_ADVICE, CANNOT_WRITE, NEEDS_ATTENTION, check_line
 
 WATCH_SECONDS: Final = 2.0
 
@@ -165,11 +158,6 @@ def _open_source(
         password = ask_password()
     with Endpoints(Credentials(cacert, cert, key, name or None, password)) as connections:
         yield lambda: ask_cluster(connections, endpoints, whole_cluster=whole_cluster)
-
-
-def ask_node(data_dir: Path, *, reuses_check: bool = False) -> NodeStatus:
-    """The local node's status, with a diagnosis. Raises `AdminError`."""
-    return node_at(data_dir, STATUS_SECONDS_MAX).call(STATUS, StatusRequest(reuses_check or None))
 
 
 def _watch(

@@ -13,14 +13,14 @@ from kvshim.admin.calls import (
     Empty,
     PruneRequest,
 )
+from kvshim.base.cancellation import run_cancellable
+from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import (
-    CommandUsageError,
     data_dir_option,
     data_dir_to_change,
     data_dir_to_read,
     data_dir_unless,
-    node_at,
     output_option,
     run_command,
 )
@@ -31,11 +31,11 @@ from kvshim.cli.backup_source import (
     key_file_option,
     read_keys,
 )
-from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.data import backup_list, backup_prune
 from kvshim.cli.output import outliving_reader, say
 from kvshim.cli.slow_destination import NODE_SECONDS_MAX, waiting_for_node
 from kvshim.config.values import parse_duration
+from kvshim.machine.facts.local_node import node_at
 
 
 @outliving_reader()

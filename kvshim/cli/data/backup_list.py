@@ -8,11 +8,11 @@ from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.histories import not_replaced, read_histories
 from kvshim.backup.layout.overview import ListedBackup, ListedCluster, ListedPeriod, read_overview
 from kvshim.backup.layout.spans import PRECISION_MS
+from kvshim.backup.layout.times import format_age
 from kvshim.backup.restore.restore_selection import named, origin
 from kvshim.base.text import rough_size
 from kvshim.cli.backup_source import open_backups
 from kvshim.cli.output import say, say_json
-from kvshim.cli.time_option import format_age
 
 
 async def show(url: str, cluster: str, output: str) -> int:

@@ -15,8 +15,8 @@ from kvshim.backup.restore.restore_plan import (
     RestorePoint,
     plan_restore,
 )
+from kvshim.base.cancellation import CommandStopped, run_cancellable
 from kvshim.base.errors import KvshimError
-from kvshim.cli.cancellation import CommandStopped, run_cancellable
 from kvshim.cli.progress import SuccessiveBars
 from kvshim.cluster.operator.newest_data import Candidate, DataComparison, End
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir

@@ -7,8 +7,8 @@ import os
 import re
 from pathlib import Path
 
+from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import shell
-from kvshim.cli.admin_options import CommandUsageError
 from kvshim.config.datastore_url import SCHEMES, check_public_url
 from kvshim.config.normalize import expand_path
 from kvshim.store.exchange.kine_url import parse_kine_url

@@ -10,13 +10,8 @@ from typing import Final
 import click
 
 from kvshim.base.advice import printed
-from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import (
-    CommandUsageError,
-    data_dir_option,
-    data_dir_to_read,
-    run_command,
-)
+from kvshim.base.errors import CommandUsageError, KvshimError
+from kvshim.cli.admin_options import data_dir_option, data_dir_to_read, run_command
 from kvshim.cli.distributions import distribution_option, installed_distribution
 from kvshim.cli.output import LABELS, Style, say
 from kvshim.cli.plan_text import command_block, plan_lines, save_plan, wrapped

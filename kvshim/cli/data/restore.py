@@ -15,8 +15,10 @@ from pathlib import Path
 import click
 
 from kvshim.advice.detection import pod_data_dir
+from kvshim.base.cancellation import run_cancellable
+from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import shell
-from kvshim.cli.admin_options import CommandUsageError, DataDirPath, click_command
+from kvshim.cli.admin_options import DataDirPath, click_command
 from kvshim.cli.backup_source import (
     holds_backups,
     refuse_backup_file,
@@ -24,7 +26,6 @@ from kvshim.cli.backup_source import (
     use_service_credentials,
 )
 from kvshim.cli.become_node import become_node
-from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.data import import_data, restore_guided
 from kvshim.cli.data.damaged_source import restore_file
 from kvshim.cli.data.restore_choice import (

@@ -11,11 +11,11 @@ from typing import Final
 
 import click
 
-from kvshim.backup.layout.times import format_moment
+from kvshim.backup.layout.times import format_age, format_moment
 from kvshim.backup.restore.restore_plan import RebuiltStore, RestorePlan, RestorePoint, plan_restore
 from kvshim.backup.restore.restore_selection import BackupNotFound, SeveralClusters
 from kvshim.backup.restore.restore_target import TimeSeenTwice
-from kvshim.cli.admin_options import CommandUsageError
+from kvshim.base.errors import CommandUsageError
 from kvshim.cli.backup_source import (
     check_pin,
     cluster_option,
@@ -27,7 +27,7 @@ from kvshim.cli.backup_source import (
 )
 from kvshim.cli.cluster.replaced_clusters import kept_clusters, note_in
 from kvshim.cli.output import say
-from kvshim.cli.time_option import format_age, parse_time
+from kvshim.cli.time_option import parse_time
 
 WOULD_RESTORE: Final = "This would be restored; nothing was changed:"
 

@@ -13,8 +13,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Self
 
-from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import CommandUsageError
+from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.cli.output import say
 from kvshim.config import ClusterState, Config, LoadedConfig, SetupFor, load
 from kvshim.config.arguments import parse_arguments

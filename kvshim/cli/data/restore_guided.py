@@ -13,10 +13,10 @@ from kvshim.advice.machine import Machine
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.restore.restore_selection import BackupNotFound
 from kvshim.base.advice import Step, under
+from kvshim.base.cancellation import run_cancellable
+from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import shell
 from kvshim.cli import node_units, service
-from kvshim.cli.admin_options import CommandUsageError
-from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.cluster.replaced_clusters import awaited_clusters, note_in
 from kvshim.cli.cluster.setup import command as setup
 from kvshim.cli.cluster.setup import refusals

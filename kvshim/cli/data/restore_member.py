@@ -4,8 +4,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from kvshim.backup.restore.restore_plan import RestorePlan
-from kvshim.cli.admin_options import CommandUsageError
-from kvshim.cli.cancellation import run_cancellable
+from kvshim.base.cancellation import run_cancellable
+from kvshim.base.errors import CommandUsageError
 from kvshim.cli.data.restore_flags import NodeFlags
 from kvshim.cli.progress import SuccessiveBars
 from kvshim.cluster.membership.detected_address import flags_name_host

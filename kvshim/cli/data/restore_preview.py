@@ -8,9 +8,8 @@ from typing import Final
 from kvshim.backup.restore.rebuild import NoSpaceToReplay
 from kvshim.backup.restore.restore_plan import RestorePlan
 from kvshim.base.advice import labelled
+from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import refuse_unreadable
-from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.data.damaged_source import preview_damage
 from kvshim.cli.data.restore_choice import WOULD_RESTORE, Choice, say_damage, say_plan
 from kvshim.cli.output import say
@@ -18,6 +17,7 @@ from kvshim.cli.progress import SuccessiveBars, progress_bar
 from kvshim.inspection.node_notes import file_notes
 from kvshim.inspection.replacement_loss import Effect, ReplacementLoss, replacement_loss
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
+from kvshim.machine.facts.permissions import refuse_unreadable
 from kvshim.node.importing.files import import_files
 from kvshim.node.importing.options import ImportChecks, ImportOptions
 from kvshim.store.backend.disk_reserve import require_space

@@ -11,9 +11,9 @@ from kvshim.backup.destination.destinations import DestinationError
 from kvshim.backup.layout.encryption import KeyFileError
 from kvshim.backup.restore.restore_plan import RestorePlan
 from kvshim.backup.restore.restore_selection import BackupNotFound
+from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import KvshimError
 from kvshim.base.files import write_text_durably
-from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.cluster.setup import service_user
 from kvshim.cli.cluster.setup.choices import holds_backups, prepare_folder, require_share
 from kvshim.cli.cluster.setup.credentials import require_readable_files

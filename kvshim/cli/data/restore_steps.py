@@ -13,7 +13,6 @@ from kvshim.base.text import shell
 from kvshim.cli.cluster.replaced_clusters import awaited_clusters, replacing_options
 from kvshim.cli.data.restore_flags import NodeFlags, client_urls
 from kvshim.cli.distributions import new_certificate_lines
-from kvshim.cli.service import as_root
 from kvshim.cluster.operator.newest_data import AFTER_A_PAIR
 from kvshim.config.checks import same_addresses
 from kvshim.config.joiner_flags import flags_for_joiner
@@ -21,6 +20,7 @@ from kvshim.config.managed_files import credentials_for
 from kvshim.config.model import BackupConfig
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.config.url import is_local
+from kvshim.machine.facts.permissions import as_root
 from kvshim.node.startup.restored_peers import needs_own_ca
 from kvshim.recovery.offline.restored_member import TOKEN_SECONDS, OldCluster, RestoredMember
 

@@ -9,10 +9,11 @@ import click
 from kvshim.admin.calls import COMMIT, Empty
 from kvshim.base.errors import KvshimError, StorageError, os_errors_as
 from kvshim.base.files import create_private, sync
-from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change, node_at
+from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
 from kvshim.cluster.operator.admin_socket import AdminError, NotRunning
+from kvshim.machine.facts.local_node import node_at
 from kvshim.store.backend.member_file import SERVE_NAME, WaitReason, read_member
 from raft.paths import exists
 

@@ -6,7 +6,9 @@ from itertools import zip_longest
 
 import click
 
-from kvshim.cli.admin_options import CommandUsageError, click_command, output_option
+from kvshim.base.errors import CommandUsageError
+from kvshim.base.text import table
+from kvshim.cli.admin_options import click_command, output_option
 from kvshim.cli.inspecting.history import DIFF_STYLES
 from kvshim.cli.inspecting.reach_text import reach_json, say_reach, window_json
 from kvshim.cli.inspecting.scope_options import Selected, scope_options
@@ -20,7 +22,7 @@ from kvshim.cli.inspecting.source_options import (
     source_options,
     until_options,
 )
-from kvshim.cli.output import say, say_json, table
+from kvshim.cli.output import say, say_json
 from kvshim.inspection.comparison import Comparison, Difference, DiffQuery, compare
 from kvshim.inspection.kubernetes.values import Secrets
 from kvshim.inspection.mistyped import name_hint, release_hint

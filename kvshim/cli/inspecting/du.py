@@ -5,7 +5,7 @@ from typing import Final
 
 import click
 
-from kvshim.base.text import format_size
+from kvshim.base.text import format_size, table
 from kvshim.cli.admin_options import click_command, output_option
 from kvshim.cli.inspecting.reach_text import reach_json, say_reach, window_json
 from kvshim.cli.inspecting.source_options import (
@@ -19,7 +19,7 @@ from kvshim.cli.inspecting.source_options import (
     source_options,
     target_of,
 )
-from kvshim.cli.output import say, say_json, table
+from kvshim.cli.output import say, say_json
 from kvshim.inspection.mistyped import name_hint
 from kvshim.inspection.periods import When
 from kvshim.inspection.usage import By, Order, Usage, UsageQuery, UsageReport, usage

@@ -6,6 +6,7 @@ from typing import Final
 import click
 
 from kvshim.backup.layout.times import format_start
+from kvshim.base.text import table
 from kvshim.cli.admin_options import click_command, output_option
 from kvshim.cli.inspecting.reach_text import moment_json, reach_json, say_reach, window_json
 from kvshim.cli.inspecting.source_options import (
@@ -20,7 +21,7 @@ from kvshim.cli.inspecting.source_options import (
     source_options,
     target_of,
 )
-from kvshim.cli.output import Style, say, say_json, table
+from kvshim.cli.output import Style, say, say_json
 from kvshim.inspection.history import HistoryQuery, HistoryRow, KeyHistory, history
 from kvshim.inspection.kubernetes.values import Secrets
 from kvshim.inspection.mistyped import name_hint

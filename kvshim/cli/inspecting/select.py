@@ -18,14 +18,14 @@ import click
 from kvshim.advice.detection import own_runner
 from kvshim.advice.runners import Runner
 from kvshim.base.advice import Step, printed
-from kvshim.base.errors import KvshimError, os_errors_as
+from kvshim.base.errors import CommandUsageError, KvshimError, os_errors_as
 from kvshim.base.files import create_private
-from kvshim.base.text import format_age, format_size, shell
-from kvshim.cli.admin_options import CommandUsageError, FilePath, click_command
+from kvshim.base.text import format_age, format_size, shell, table
+from kvshim.cli.admin_options import FilePath, click_command
 from kvshim.cli.inspecting.reach_text import say_reach
 from kvshim.cli.inspecting.source_options import Where, limit_option, source_options
 from kvshim.cli.inspecting.undo_output import check_file
-from kvshim.cli.output import say, table
+from kvshim.cli.output import say
 from kvshim.cli.sudo import give_to_user
 from kvshim.inspection.choice import NEVER_IN_BULK, Chosen, ObjectChoice
 from kvshim.inspection.inspector import Inspector

@@ -4,8 +4,8 @@ import sys
 
 import click
 
-from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import CommandUsageError, click_command
+from kvshim.base.errors import CommandUsageError, KvshimError
+from kvshim.cli.admin_options import click_command
 from kvshim.cli.inspecting.reach_text import say_reach
 from kvshim.cli.inspecting.source_options import (
     Where,

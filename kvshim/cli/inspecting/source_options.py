@@ -13,15 +13,9 @@ import click
 
 from kvshim.backup.layout.times import format_time
 from kvshim.base.advice import finding_and_steps, with_steps
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.base.progress import Progress, no_progress
-from kvshim.cli.admin_options import (
-    CommandUsageError,
-    FilePath,
-    data_dir_to_read,
-    data_dir_unless,
-    refuse_unreadable,
-)
+from kvshim.cli.admin_options import FilePath, data_dir_to_read, data_dir_unless
 from kvshim.cli.backup_source import (
     cluster_option,
     holds_backups,
@@ -43,6 +37,7 @@ from kvshim.inspection.periods import When
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
 from kvshim.inspection.source import Moment
 from kvshim.inspection.store_source import StoreSource
+from kvshim.machine.facts.permissions import refuse_unreadable
 from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.backend.saved_store import is_store
 from raft.paths import exists, is_dir

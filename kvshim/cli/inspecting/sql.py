@@ -8,8 +8,9 @@ from typing import Final
 
 import click
 
+from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import printable
-from kvshim.cli.admin_options import CommandUsageError, click_command
+from kvshim.cli.admin_options import click_command
 from kvshim.cli.inspecting.reach_text import moment_json, reach_json, say_reach
 from kvshim.cli.inspecting.source_options import (
     Where,

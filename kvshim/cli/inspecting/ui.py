@@ -11,10 +11,10 @@ from typing import NoReturn
 import click
 
 from kvshim.admin.status import NodeStatus
+from kvshim.base.errors import CommandUsageError
 from kvshim.base.json_values import JsonObject, to_json
 from kvshim.base.text import printable, shell
-from kvshim.cli.admin_options import CommandUsageError, run_command
-from kvshim.cli.cluster.status import ask_node
+from kvshim.cli.admin_options import run_command
 from kvshim.cli.inspecting.source_options import Where, show_secrets_option, source_options
 from kvshim.cli.output import Style, say
 from kvshim.cli.signal_exit import exit_on_signals
@@ -26,6 +26,7 @@ from kvshim.inspection.ui.one_object import OneObject
 from kvshim.inspection.ui.questions import Questions
 from kvshim.inspection.ui.server import ADDRESS, UiSite, listening
 from kvshim.inspection.ui.worker import Worker
+from kvshim.machine.facts.local_node import ask_node
 
 _Status = Callable[[], NodeStatus]
 

@@ -7,7 +7,8 @@ from typing import Final
 
 import click
 
-from kvshim.cli.admin_options import CommandUsageError, FilePath, click_command
+from kvshim.base.errors import CommandUsageError
+from kvshim.cli.admin_options import FilePath, click_command
 from kvshim.cli.inspecting.reach_text import say_reach
 from kvshim.cli.inspecting.scope_options import Selected, scope_options
 from kvshim.cli.inspecting.source_options import (

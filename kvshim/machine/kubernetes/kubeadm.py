@@ -1,12 +1,16 @@
 """kubeadm's settings, as it has written them into the API server's static pod."""
 
+import json
 import re
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.text import printable_json, shell
 from kvshim.config import SetupFor
 from kvshim.machine.kubernetes.distribution import DistributionSettings, ExternalEtcd, key_prefix
 from kvshim.machine.kubernetes.foreign_settings import read_text
+from kvshim.pki.client_files import FILE_NAMES
 from raft.paths import exists
 
 _MANIFESTS: Final = "etc/kubernetes/manifests"
@@ -44,3 +48,22 @@ class KubeadmSettings(DistributionSettings):
     @property
     def has_run(self) -> bool:
         return self.is_installed
+
+
+def kubeadm_settings(folder: Path, servers: Sequence[str]) -> list[str]:
+    """The indented lines of YAML for an external etcd."""
+    ca, certificate, key = (folder / name for name in FILE_NAMES)
+    return [
+        "  etcd:",
+        "    external:",
+        f"      endpoints: [{', '.join(map(_yaml, servers))}]",
+        f"      caFile: {_yaml(ca)}",
+        f"      certFile: {_yaml(certificate)}",
+        f"      keyFile: {_yaml(key)}",
+    ]
+
+
+def _yaml(value: object) -> str:
+    """A path or URL as a YAML string. If a shell needs no quotes for it, YAML does not either."""
+    text = str(value)
+    return text if shell(text) == text else printable_json(json.dumps(text, ensure_ascii=False))

@@ -22,9 +22,8 @@ from kvshim.backup.destination.folder import Folder
 from kvshim.backup.layout.encryption import cipher_for, new_backup_key
 from kvshim.backup.layout.names import KEYS
 from kvshim.backup.layout.times import format_moment
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.cli import node_units, service
-from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.cluster import join
 from kvshim.cli.cluster.replaced_clusters import replacing_options

@@ -17,9 +17,8 @@ from kvshim.backup.layout.encryption import Keyring, cipher_for
 from kvshim.backup.layout.names import PREDECESSOR, TimelineName, cluster_folder
 from kvshim.backup.layout.times import format_time
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
-from kvshim.base.errors import KvshimError, StartupError
+from kvshim.base.errors import CommandUsageError, KvshimError, StartupError
 from kvshim.base.types import LeaseID
-from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.data import restore, restore_member
 from kvshim.config.role_numbers import RoleNumbers
 from kvshim.pb.etcd import rpc_pb2

@@ -10,8 +10,7 @@ import pytest
 
 from kvshim.advice.node_setup import NodeSetup
 from kvshim.backup.destination.folder import Folder
-from kvshim.base.errors import KvshimError, StartupError
-from kvshim.cli.admin_options import CommandUsageError
+from kvshim.base.errors import CommandUsageError, KvshimError, StartupError
 from kvshim.cli.data import import_data, recover, restore
 from kvshim.config import service_variables
 from kvshim.pb.kvshim.member_pb2 import Member

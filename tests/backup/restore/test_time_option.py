@@ -6,7 +6,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from kvshim.cli.time_option import format_age, parse_time
+from kvshim.backup.layout.times import format_age
+from kvshim.cli.time_option import parse_time
 from tests.support.messages import pattern, says, wording
 
 NOW = datetime(2026, 12, 22, 10, 50, tzinfo=UTC)

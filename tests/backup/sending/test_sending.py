@@ -47,7 +47,7 @@ def put(node: Datastore, count: int, prefix: str = "k") -> int:
 
 
 def status(node: Datastore) -> dict:
-    from kvshim.cli.admin_options import node_at
+    from kvshim.machine.facts.local_node import node_at
 
     return dict(node_at(node.directory / "data").call_json("status", {}))
 

@@ -8,9 +8,9 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from kvshim.cli.admin_options import node_at
 from kvshim.cluster.operator.client_expiry import GONE_SECONDS, LISTED_MAX, ClientExpiry
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import node_at
 from tests.serving.transport.serving import LogBook
 from tests.support.authority import Authority
 from tests.support.certs import write_certs

@@ -13,17 +13,12 @@ from kvshim.admin.status import NodeStatus
 from kvshim.base.json_values import from_json, to_json
 from kvshim.cli.cluster import status
 from kvshim.cli.main import main
-from kvshim.cli.status_text import (
-    BACKUP_ADVICE,
-    SERVICE_BACKUP_ADVICE,
-    check_line,
-    details,
-    setup_line,
-)
+from kvshim.cli.status_text import SERVICE_BACKUP_ADVICE, details
 from kvshim.cluster.joining.certificate_expiry import expiries, warnings
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.cluster.operator.status_values import alarm_values, with_diagnosis
 from kvshim.config import Config, LoadedConfig, load, service_variables
+from kvshim.machine.facts.verdict import BACKUP_ADVICE, check_line, setup_line
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pki.files import Pki
 from kvshim.store.backend.last_backup import BackupRecord, last_backup, record_backup

@@ -5,8 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from kvshim.cli.status_text import check_line, headline
+from kvshim.cli.status_text import headline
 from kvshim.inspection.endpoint_status import ask_cluster
+from kvshim.machine.facts.verdict import check_line
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.transport.client.grpcio_endpoints import EndpointAnswer
 from tests.support.messages import says, wording

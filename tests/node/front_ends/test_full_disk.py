@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.cli.cluster.status import ask_node
 from kvshim.cluster.upkeep.disk_space import GUARDED_DISK_BYTES_MIN
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.backend.backend import Backend
 from kvshim.store.mvcc.store import Store

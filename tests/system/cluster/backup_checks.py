@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import node_at
+from kvshim.machine.facts.local_node import node_at
 from kvshim.store.backend.backend import Backend
 from kvshim.store.mvcc.store import Store
 from tests.support.backups import content

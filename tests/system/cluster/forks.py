@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from kvshim.admin.status_codes import StatusCode
-from kvshim.cli.cluster.status import ask_node
+from kvshim.machine.facts.local_node import ask_node
 from tests.support.terminal import commands_in
 from tests.system.cluster.backup_checks import SECONDS_MAX, wait_sender
 from tests.system.cluster.clients import client, put_when_serving

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import grpc
 
-from kvshim.cli.cluster.status import ask_node
 from kvshim.cluster.operator.admin_socket import AdminError
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.store.backend.member_file import change_member
 from tests.support.launcher import Launcher
 from tests.support.messages import says, wording

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvshim.backup.layout.names import TimelineName
-from kvshim.cli.admin_options import node_at
+from kvshim.machine.facts.local_node import node_at
 from tests.support.datastore import Datastore, Kind
 from tests.support.ledger import Writer
 from tests.support.program import KVSHIM

@@ -5,8 +5,8 @@ import shutil
 import subprocess
 from typing import Any
 
-from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import ask_node
 from tests.support.messages import says, wording
 from tests.support.program import KVSHIM
 from tests.support.terminal import command_in

@@ -10,8 +10,8 @@ import pytest
 
 from kvshim.base.errors import KvshimError
 from kvshim.cli import status_text
-from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.notifications.messages import Occasion, compose
 from kvshim.notifications.problems import observation_of
 from kvshim.pb.etcd import rpc_pb2 as pb

@@ -9,7 +9,7 @@ import pytest
 from kvshim.admin.status import Cause, Severity
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import KvshimError
-from kvshim.cli.cluster.status import ask_node
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.recovery.offline.second_writer import ALLOW_RUNNING
 from kvshim.store.backend.member_file import read_member
 from tests.support.authority import Authority

@@ -13,7 +13,7 @@ import grpc
 import pytest
 
 from kvshim.admin.status_codes import StatusCode
-from kvshim.cli.cluster.status import ask_node
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.store.backend.member_file import change_member, read_member
 from raft.history import Fork
 from raft.storage.format import save_fork

@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.store.apply.members import META_NAME
 from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.mvcc.offline import opened_store

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import ask_node
 from tests.support import terminal
 from tests.support.messages import says, wording
 from tests.support.terminal import commands_in, paste_all, placed_commands, restore_in, steps_in

@@ -12,8 +12,8 @@ from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import KvshimError
 from kvshim.base.json_values import to_json
-from kvshim.cli.cluster.status import ask_node
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.backend.repairs import (

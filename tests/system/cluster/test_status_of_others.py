@@ -9,7 +9,7 @@ from pathlib import Path
 import grpc
 import pytest
 
-from kvshim.cli.cluster.status import ask_node
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.store.backend.repairs import RECORD_NAME, REPAIRS_MAX, Part, begin_repair, end_repair
 from tests.support.authority import Authority
 from tests.support.messages import says, wording

@@ -9,10 +9,10 @@ from pathlib import Path
 import grpc
 import pytest
 
-from kvshim.cli.cluster.status import ask_node
 from kvshim.cluster.integrity.self_repair import CHECK_SECONDS
 from kvshim.cluster.integrity.store_search import IDLE_SECONDS_MAX
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.pb.etcd import rpc_pb2 as pb
 from tests.support.datastore import ETCDCTL
 from tests.support.messages import says, wording

@@ -11,9 +11,9 @@ from kvshim.admin.status import NOT_DIAGNOSED, Health
 from kvshim.admin.status_codes import StatusCode
 from kvshim.advice.machine import Machine
 from kvshim.base.errors import KvshimError
-from kvshim.cli.cluster.status import ask_node
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.logs import LogEvent
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.options import SCRATCH
 from kvshim.store.mvcc.integrity_check import find_damage

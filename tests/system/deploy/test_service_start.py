@@ -16,13 +16,13 @@ from kvshim.advice.machine import Machine
 from kvshim.advice.runners import Runner
 from kvshim.base.json_values import to_json
 from kvshim.cli import service, systemd
-from kvshim.cli.cluster.status import ask_node
 from kvshim.cli.main import main
 from kvshim.cluster.operator.status_values import with_diagnosis
 from kvshim.config import service_variables
 from kvshim.config.service_variables import variables_in
 from kvshim.logs import LogEvent
 from kvshim.machine.facts import service_state
+from kvshim.machine.facts.local_node import ask_node
 from tests.recovery.data_dirs import formed
 from tests.support.datastore import REPOSITORY
 from tests.support.grpc_client import EtcdClient

@@ -5,13 +5,12 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from kvshim.cli.cluster.client_cert import API_SERVER
 from kvshim.cli.cluster.setup.fetching import fetch
 from kvshim.cluster.membership.setup_messages import SetupRequest
 from kvshim.machine.kubernetes.api_server import is_outdated
 from kvshim.pki import operations
 from kvshim.pki.certificates import PkiError, inspect, is_issued_by_kvshim
-from kvshim.pki.client_files import ClientFiles, write_files
+from kvshim.pki.client_files import API_SERVER, ClientFiles, write_files
 from kvshim.pki.files import Pki, certificate_in, certificates_in
 from raft.paths import exists
 

@@ -10,15 +10,14 @@ from kvshim.admin.status import NodeStatus
 from kvshim.admin.status_codes import LINK_CODES, StatusCode, as_printed
 from kvshim.base.advice import STEP_PREFIX
 from kvshim.base.errors import KvshimError
-from kvshim.cli.admin_options import node_at
-from kvshim.cli.cluster.status import CANNOT_WRITE, NEEDS_ATTENTION, ask_node
 from kvshim.cli.output import say
 from kvshim.cli.slow_destination import NODE_SECONDS_MAX, waiting_for_node
-from kvshim.cli.status_text import setup_line
 from kvshim.cluster.membership.role_steps import MemberRole
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config import Config
 from kvshim.machine.facts.causes import with_host_causes
+from kvshim.machine.facts.local_node import ask_node, node_at
+from kvshim.machine.facts.verdict import CANNOT_WRITE, NEEDS_ATTENTION, setup_line
 from kvshim.machine.kubernetes.sources import StoreEndpoint
 from kvshim.notifications.delivery import SEND_SECONDS_MAX
 

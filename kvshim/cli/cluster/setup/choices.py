@@ -16,12 +16,11 @@ from kvshim.backup.layout.catalog import clusters
 from kvshim.backup.layout.encryption import keys_in, new_backup_key
 from kvshim.backup.layout.names import cluster_named
 from kvshim.base.advice import Step, printed, under
-from kvshim.base.errors import KvshimError, os_errors_as
+from kvshim.base.cancellation import run_cancellable
+from kvshim.base.errors import CommandUsageError, KvshimError, os_errors_as
 from kvshim.base.text import duration_flag
 from kvshim.cli import service
-from kvshim.cli.admin_options import CommandUsageError, node_at
 from kvshim.cli.backup_source import read_keys
-from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.cluster.setup import service_user
 from kvshim.cli.cluster.setup.credentials import BucketCredentials
 from kvshim.cli.cluster.setup.plan import SetupPlan, read_text
@@ -36,6 +35,7 @@ from kvshim.config.flag_tables import BY_NAME
 from kvshim.config.managed_files import KEY_FLAG, MANAGED_FILES, RETENTION_FLAGS
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.inspection.scratch import scratch_dir
+from kvshim.machine.facts.local_node import node_at
 from raft.paths import exists, is_dir
 
 LOCAL_RETENTION: Final = {"backup-keep": "24h", "backup-keep-daily": "168h"}

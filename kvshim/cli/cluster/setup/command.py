@@ -9,9 +9,10 @@ from typing import Final
 
 import click
 
+from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import shell
 from kvshim.cli import service
-from kvshim.cli.admin_options import CommandUsageError, FilePath, run_command
+from kvshim.cli.admin_options import FilePath, run_command
 from kvshim.cli.cluster.setup import ordering, refusals
 from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
 from kvshim.cli.cluster.setup.choices import (

@@ -10,14 +10,12 @@ from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import printed
 from kvshim.base.text import duration_flag
 from kvshim.cli import after_stop, node_units
-from kvshim.cli.admin_options import node_at
 from kvshim.cli.cluster.replaced_clusters import awaited_clusters
 from kvshim.cli.cluster.setup import certificate, checks, refusals
 from kvshim.cli.cluster.setup.moving import SetupMove
 from kvshim.cli.cluster.setup.plan import SetupPlan
 from kvshim.cli.cluster.setup.target import SetupTarget, local_endpoint
 from kvshim.cli.output import say
-from kvshim.cli.service import as_root
 from kvshim.cluster.membership.own_address import PEER_PORT
 from kvshim.cluster.membership.role_steps import MemberRole
 from kvshim.cluster.operator.admin_socket import AdminError
@@ -27,6 +25,8 @@ from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES, 
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.config.url import parse_url
 from kvshim.config.values import parse_duration
+from kvshim.machine.facts.local_node import node_at
+from kvshim.machine.facts.permissions import as_root
 from kvshim.machine.facts.state import Host, HostState
 from kvshim.machine.kubernetes.sources import StoreEndpoint
 from kvshim.pki.files import Pki

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.backup.destination.object_settings import CLOUDS, has_identity
-from kvshim.cli.admin_options import CommandUsageError
+from kvshim.base.errors import CommandUsageError
 from kvshim.config.normalize import normalize_variable
 from kvshim.config.service_variables import variables_in, with_variables
 

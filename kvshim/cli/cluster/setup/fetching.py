@@ -7,10 +7,9 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.advice import Step
+from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import KvshimError
-from kvshim.cli.cancellation import run_cancellable
 from kvshim.cli.cluster.setup.plan import SetupPlan
-from kvshim.cli.cluster.status import ask_node
 from kvshim.cluster.joining.joiner import calls_before_joining, url_of
 from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.member_calls import SETUP, ask_address
@@ -19,6 +18,7 @@ from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config.managed_files import KEY_FLAG, MANAGED_FILES, RETENTION_FLAGS, credentials_for
 from kvshim.config.settings_version import SettingsVersion
 from kvshim.config.url import Url, parse_url
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.pki.files import Pki
 from kvshim.pki.tls_contexts import PeerContexts
 from raft.transport.options import CallRefused

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from kvshim.backup.destination.destinations import DestinationError
 from kvshim.base.advice import Step
-from kvshim.cli.cancellation import run_cancellable
+from kvshim.base.cancellation import run_cancellable
 from kvshim.cli.cluster.setup import ordering, refusals, service_user
 from kvshim.cli.cluster.setup.actions import ACTIONS, SetupAction
 from kvshim.cli.cluster.setup.choices import NotMounted, prepare_folder, require_share

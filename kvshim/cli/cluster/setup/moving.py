@@ -12,9 +12,8 @@ from pathlib import Path
 from typing import Any, Final, TextIO
 
 from kvshim.base.advice import Step, printed
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.base.text import format_size, shell
-from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.cluster.setup import refusals
 from kvshim.cli.cluster.setup.fetching import peer_addresses
 from kvshim.cli.cluster.setup.plan import SetupPlan

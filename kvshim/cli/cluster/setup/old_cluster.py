@@ -7,15 +7,15 @@ from pathlib import Path
 
 from kvshim.advice.node_setup import NodeSetup
 from kvshim.base.advice import Step
+from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import KvshimError
 from kvshim.cli import node_units, service
-from kvshim.cli.cancellation import run_cancellable
-from kvshim.cli.cluster.status import ask_node
 from kvshim.cli.output import say
 from kvshim.cli.prompts import ALMOST_YES, confirm
 from kvshim.cluster.joining.joiner import JoinFailed, ask_before_replacing, calls_before_joining
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config import Config
+from kvshim.machine.facts.local_node import ask_node
 from kvshim.pki.tokens import JoinToken
 from kvshim.recovery.comparison.data_survey import compare_now
 from kvshim.recovery.directory.data_dir_facts import gather

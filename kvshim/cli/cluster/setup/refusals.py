@@ -9,9 +9,8 @@ from typing import Final
 from kvshim.advice.machine import Machine
 from kvshim.advice.runners import Runner
 from kvshim.base.advice import Step, under
-from kvshim.base.errors import KvshimError
+from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.base.text import shell
-from kvshim.cli.admin_options import CommandUsageError
 from kvshim.cli.cluster.setup.fetching import peer_addresses
 from kvshim.config import SetupFor
 from kvshim.config.backup_url import BackupUrl

@@ -7,9 +7,8 @@ from pathlib import Path
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.text import shell
 from kvshim.cli import systemd
-from kvshim.cli.cluster.client_cert import kubeadm_settings
-from kvshim.cli.service import as_root
 from kvshim.config import Config, SetupFor
+from kvshim.machine.facts.permissions import as_root
 from kvshim.machine.facts.service_state import systemctl
 from kvshim.machine.facts.state import Host
 from kvshim.machine.facts.unit_state import unit_state
@@ -17,6 +16,7 @@ from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.api_server import ApiServerCertificate
 from kvshim.machine.kubernetes.k0s.settings import storage_settings
 from kvshim.machine.kubernetes.k3s.settings import K3sSettings, datastore_settings
+from kvshim.machine.kubernetes.kubeadm import kubeadm_settings
 from kvshim.pki.client_files import ClientFiles
 from raft.paths import exists
 

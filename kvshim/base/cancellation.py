@@ -10,8 +10,7 @@ import threading
 from collections.abc import Coroutine
 from typing import Any, Final
 
-from kvshim.base.errors import KvshimError
-from kvshim.cli.main import STOPPED_CODE
+from kvshim.base.errors import STOPPED_CODE, KvshimError
 
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 

@@ -1,0 +1,27 @@
+"""What the user who runs the command may read, and whether that user needs sudo."""
+
+import os
+from pathlib import Path
+
+from kvshim.base.errors import KvshimError
+from raft.paths import exists, is_dir
+
+
+def may_read(path: Path) -> bool:
+    """May this user read a file or directory? True for a missing one."""
+    try:
+        needed = os.R_OK | os.X_OK if is_dir(path) else os.R_OK
+        return not exists(path) or os.access(path, needed)
+    except PermissionError:  # on a parent directory
+        return False
+
+
+def refuse_unreadable(path: Path) -> None:
+    """Raise `KvshimError` for a file or directory that this user may not read."""
+    if not may_read(path):
+        raise KvshimError(f"cannot read {path}: Permission denied: run this command with sudo")
+
+
+def as_root(command: str) -> str:
+    """The command for another machine. Where root works without sudo, that may not be installed."""
+    return f"sudo {command}" if "SUDO_USER" in os.environ else command

@@ -1,0 +1,59 @@
+"""The verdict of `kvshim status --check`, with which each procedure ends too."""
+
+from typing import Final
+
+from kvshim.admin.status import (
+    FRONT_END,
+    ClientView,
+    Health,
+    NodeStatus,
+    Severity,
+    Status,
+    View,
+)
+
+CANNOT_WRITE: Final = 3
+NEEDS_ATTENTION: Final = 5
+"""Exit codes that scripts rely on."""
+
+
+BACKUP_ADVICE: Final = (
+    "Continuous backups are off: to turn them on, give every member --backup-to=FOLDER or"
+    " --backup-to=s3://BUCKET/PATH"
+)
+
+
+def verdict_word(health: Health) -> str:
+    """The words of monitoring checks, for the exit codes 0, 5 and 3 of --check."""
+    return "OK" if health.healthy else "WARNING" if health.can_write else "CRITICAL"
+
+
+def are_front_ends(view: View) -> bool:
+    """Is the cluster's log in PostgreSQL?"""
+    return any(member.role == FRONT_END for member in view.members)
+
+
+def may_fail(view: View) -> str:
+    """Number of failures tolerated; members not asked, or an unseen tie-breaker, may add to it."""
+    unknown = any(member.role == "voter" and member.reached is None for member in view.members)
+    if isinstance(view, ClientView) and not are_front_ends(view):
+        unknown |= view.quorum.voters_reached == view.quorum.voters == 2
+    return f"{view.quorum.failures_tolerated} {'or more ' if unknown else ''}may fail"
+
+
+def check_line(status: Status) -> str:
+    """The line of --check, with the most severe cause and its advice."""
+    view, health = status.view, status.health
+    if health.healthy:
+        who = "front ends" if are_front_ends(view) else "voters"
+        return f"OK: writes and reads succeed; of {view.quorum.voters} {who} {may_fail(view)}"
+    first, *others = (cause for cause in health.causes if cause.severity is not Severity.INFO)
+    more = f" (and {len(others)} more: kvshim status)" if others else ""
+    return f"{verdict_word(health)}: {first.text}; {first.advice}{more}"
+
+
+def setup_line(status: NodeStatus) -> str:
+    """The last line of `kvshim setup`. That of --check keeps its form, since scripts read it."""
+    if status.health.healthy and status.view.quorum.voters == 1:
+        return "OK: writes and reads succeed, for as long as the only voter runs"
+    return check_line(status)
