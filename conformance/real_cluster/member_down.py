@@ -3,7 +3,7 @@
 from conformance.real_cluster import production
 from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.node import Node
-from kvshim.cli.after_stop import DOWN_SECONDS, DROP_IN
+from kvshim.machine.services.after_stop import DOWN_SECONDS, DROP_IN
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
 

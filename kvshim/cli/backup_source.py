@@ -15,35 +15,31 @@ from kvshim.admin.calls import BACKUP_SETTINGS, Empty
 from kvshim.advice.detection import pod_backups
 from kvshim.advice.node_setup import NodeSetup
 from kvshim.backup.destination.destinations import (
-    Destination,
-    DestinationError,
     redacted_url,
 )
-from kvshim.backup.destination.folder_owner import ID_NAME, as_owner, owner_instead_of_root
-from kvshim.backup.destination.opening import open_destination, open_to_read
-from kvshim.backup.layout.catalog import clusters
-from kvshim.backup.layout.encryption import Keyring, keys_in
 from kvshim.backup.layout.histories import History
-from kvshim.backup.layout.names import PIN_NAME, cluster_named
+from kvshim.backup.layout.names import PIN_NAME
 from kvshim.base.errors import CommandUsageError, KvshimError
-from kvshim.base.text import shell
 from kvshim.cli.admin_options import FilePath
 from kvshim.cli.output import say
-from kvshim.cli.slow_destination import require_response
+from kvshim.cli.terminal import TERMINAL
 from kvshim.cluster.operator.admin_socket import AdminError, NoAnswer
-from kvshim.config.backup_url import BackupUrl, check_backup_url
-from kvshim.config.managed_files import CONNECTION_VARIABLE
 from kvshim.config.normalize import normalize_variable
-from kvshim.config.service_variables import is_service_data_dir, service_setting, service_variables
+from kvshim.config.service_variables import is_service_data_dir, service_setting
+from kvshim.machine.backups.backup_access import (
+    service_key_files,
+)
+from kvshim.machine.backups.slow_destination import require_response
+from kvshim.machine.backups.store_credentials import (
+    credentials_among,
+    lend,
+    with_service_credentials,
+)
 from kvshim.machine.facts.local_node import node_at
-from kvshim.machine.facts.permissions import refuse_unreadable
 from kvshim.store.backend.member_file import read_member
-from raft.paths import exists, is_dir
+from raft.paths import exists
 
 _KEY_VARIABLE: Final = "KVSHIM_BACKUP_KEY_FILE"
-_CLOUD_PREFIXES: Final = ("AWS_", "AZURE_", "GOOGLE_")
-_INSIDE: Final = re.compile(r"(.+)/[0-9a-f]{16}(/[0-9]{6}-[0-9T.]+Z(/.*)?)?/?")
-_SUBFOLDERS_MAX: Final = 20
 _CLUSTER: Final = re.compile(r"[0-9a-f]{1,16}(-[0-9a-f]{8})?")
 
 
@@ -86,7 +82,7 @@ class BackupSource:
         """Raises `KvshimError` if there is neither a URL nor a node with --backup-to, or if
         the folder hangs."""
         if url is not None:
-            require_response(url)
+            require_response(TERMINAL, url)
             use_service_credentials()
             return cls(url, key_files or service_key_files())
         directory = data_dir()
@@ -101,7 +97,7 @@ class BackupSource:
                 f"{error}; without a running node, pass the backup destination (the value of"
                 " --backup-to) as an argument"
             ) from None
-        require_response(node.url)
+        require_response(TERMINAL, node.url)
         use_service_credentials(directory)
         return cls(
             node.url, _with_own_key(key_files, node.key_file), node.cluster_id, node.founding
@@ -158,25 +154,6 @@ def _with_own_key(key_files: Sequence[Path], of_node: str) -> list[Path]:
     return [*key_files, *(file for file in own_key if not key_files or exists(file))]
 
 
-def read_keys(key_files: Sequence[Path]) -> Keyring:
-    """The keys in the files, with a warning if one is ambiguous. Raises `KeyFileError`."""
-    keys = keys_in(key_files)
-    for warning in keys.warnings:
-        say(f"Warning: {warning}.", file=sys.stderr)
-    return keys
-
-
-def holds_backups(folder: Path) -> bool:
-    """Was the folder ever used for backups? Raises `KvshimError` if this user may not read it."""
-    if not owner_instead_of_root(folder):
-        refuse_unreadable(folder)
-    with as_owner(folder):
-        if exists(folder / ID_NAME):
-            return True
-        names = os.listdir(folder) if is_dir(folder) else []
-    return any(cluster_named(name) is not None for name in names)
-
-
 def refuse_backup_file(path: Path) -> None:
     """Raise `CommandUsageError` for a full backup's file, which is useless alone."""
     if path.name.endswith((".db.zst", ".db.zst.age")):
@@ -184,64 +161,6 @@ def refuse_backup_file(path: Path) -> None:
             f"{path} is a single file of a backup: pass the whole backup destination, as in"
             " --backup-to"
         )
-
-
-async def open_backups(url: str) -> Destination:
-    """Open a backup destination for reading, and never create one. Raises `KvshimError`."""
-    folder = BackupUrl(url).folder
-    if folder is None:
-        try:
-            check_backup_url(url)
-        except ValueError as reason:
-            raise CommandUsageError(f"{redacted_url(url)} cannot be used: {reason}") from None
-    elif not holds_backups(folder):
-        found = "contains no kvshim backups" if exists(folder) else "does not exist"
-        raise DestinationError(f"{folder} {found}{await nearby_backups(str(folder.absolute()))}")
-    return await open_destination(url)
-
-
-def destination_above(url: str) -> str:
-    """The destination, if `url` is named like a part of a cluster's backups; else empty."""
-    found = _INSIDE.fullmatch(url)
-    return found[1] if found else ""
-
-
-async def nearby_backups(url: str) -> str:
-    """A clause that names the backups above `url` or one folder below it; empty without any."""
-    above, found = destination_above(url), []
-    with suppress(DestinationError):
-        if above and await clusters(await open_to_read(above)):
-            found.append(above)
-        destination = await open_to_read(url)
-        for name in (await destination.folders())[:_SUBFOLDERS_MAX]:
-            with suppress(DestinationError):  # such as lost+found
-                if any(cluster_named(each[:-1]) for each in await destination.folders(name)):
-                    found.append(f"{url.rstrip('/')}/{name[:-1]}")
-    return f": did you mean {' or '.join(map(shell, found))}?" if found else ""
-
-
-def service_key_files() -> list[Path]:
-    """The service's key file, if this user may read it."""
-    file = service_setting("backup-key-file")
-    return [Path(file)] if file and os.access(file, os.R_OK) else []
-
-
-def use_service_credentials(data_dir: Path | None = None) -> None:
-    """Take the service's settings for each object store for which the shell has none.
-
-    They are taken as a set, so its credentials go only to its endpoint. Its proxy and CAs are
-    defaults, unless the shell has its own object store. `data_dir` may be that of another node,
-    which has other settings.
-    """
-    if data_dir is not None and not is_service_data_dir(data_dir):
-        return
-    saved = service_variables()
-    if not any(name.startswith(_CLOUD_PREFIXES) for name in os.environ):
-        for name in filter(CONNECTION_VARIABLE.fullmatch, saved):
-            os.environ.setdefault(name, saved[name])
-    for prefix in _CLOUD_PREFIXES:
-        if not any(name.startswith(prefix) for name in os.environ):
-            os.environ.update({name: saved[name] for name in saved if name.startswith(prefix)})
 
 
 def check_pin(name: str | None) -> str:
@@ -259,3 +178,8 @@ def _parse_cluster(text: str) -> str:
     if text and not _CLUSTER.fullmatch(label):
         raise CommandUsageError(f"{text!r} is not a cluster id: kvshim backup list shows them")
     return label
+
+
+def use_service_credentials(data_dir: Path | None = None) -> None:
+    """Reach object stores with the shell's credentials, or else with those of the service."""
+    lend(with_service_credentials(credentials_among(os.environ), data_dir))

@@ -50,7 +50,7 @@ INSPECT: Final = "Inspect"
 # fmt: off
 GROUPS: Final = {
     "Cluster": (
-        CliCommand("setup", "cluster.setup.command",
+        CliCommand("setup", "cluster.setup",
                    "Set up a production node for K3s, k0s or kubeadm", (
             "kvshim setup --for k3s",
             "kvshim setup --for k3s --backup-to /mnt/nas/kvshim --backup-key-file my.key",
@@ -99,7 +99,7 @@ GROUPS: Final = {
             "kvshim notify test",
             "kvshim notify test --notify-file /etc/kvshim/notify.urls",
         )),
-        CliCommand("install-service", "service", "Run the node as a systemd service", (
+        CliCommand("install-service", "install_service", "Run the node as a systemd service", (
             "kvshim install-service",
             "kvshim install-service --backup-to=/mnt/nas/kvshim",
         )),

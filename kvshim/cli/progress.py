@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 
 from rich.console import Console
 from rich.progress import (
@@ -29,14 +29,6 @@ def progress_bar(what: str) -> Iterator[Advance]:
         task = progress.add_task(what, total=None)
         yield lambda done, total: progress.update(task, completed=done, total=total)
         progress.update(task, completed=1, total=1)  # totals may be estimates
-
-
-class SuccessiveBars(ExitStack):
-    """One bar at a time: each new one, and `close`, completes the one before."""
-
-    def begin(self, what: str) -> Advance:
-        self.close()
-        return self.enter_context(progress_bar(what))
 
 
 class PassingBars:

@@ -11,9 +11,6 @@ from kvshim.base.errors import CommandUsageError, KvshimError
 PASSWORD_VARIABLE: Final = "ETCDCTL_PASSWORD"
 """The variable that etcdctl uses."""
 
-ALMOST_YES: Final = ("y", "yes")
-"""For a question that comes after other machines were stopped, or after many answers."""
-
 
 def ask_password() -> str:
     """The password of an etcd user, from the environment or else from a prompt."""

@@ -24,7 +24,6 @@ from kvshim.base.text import format_size, printable, shell, table, utc
 from kvshim.base.threads import start_thread
 from kvshim.cli import status_text, version
 from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, data_dir_to_read
-from kvshim.cli.cluster.stopped_node import explained
 from kvshim.cli.output import say
 from kvshim.cli.report_settings import NodeSettings, redacted
 from kvshim.cluster.operator.admin_socket import NotRunning
@@ -32,6 +31,7 @@ from kvshim.cluster.operator.local_nodes import process_of
 from kvshim.config.service_variables import is_service_data_dir
 from kvshim.config.values import parse_strings
 from kvshim.machine.facts.local_node import ask_node
+from kvshim.machine.facts.stopped_node import explained
 from kvshim.store.backend.disk_reserve import disk_usage, existing, is_read_only
 from raft.mounts import read_mounts
 from raft.paths import is_file

@@ -76,8 +76,8 @@ QUOTED = re.compile(r"(shell|member_argument|int|len)\(.*|.*(revision|index).*|t
 SAFE = {
     ("cli/main.py", "name"),  # one of a fixed list of commands
     ("cli/banner.py", "_certificate_flags(config)"),  # quoted there
-    ("migration/distribution.py", "etcd"),  # one of two fixed loopback URLs
-    ("cli/service.py", "command"),  # a whole command, which its caller has quoted
+    ("machine/kubernetes/steps.py", "etcd"),  # one of two fixed loopback URLs
+    ("machine/facts/permissions.py", "command"),  # a whole command, which its caller has quoted
 }
 
 

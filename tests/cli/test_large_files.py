@@ -11,11 +11,11 @@ import pytest
 from kvshim.backup.destination.object_clients import LIMITS, Clients
 from kvshim.backup.layout.encryption import new_backup_key, read_keyring
 from kvshim.base.errors import KvshimError
-from kvshim.cli.cluster.setup.plan import read_text
 from kvshim.config import load
 from kvshim.config.yaml_text import read_yaml
 from kvshim.inspection.kubernetes.encryption import BadEncryptionConfig, EncryptionConfig
 from kvshim.machine.kubernetes import foreign_settings
+from kvshim.machine.setup.plan import read_text
 from kvshim.notifications.url_files import read_urls
 from kvshim.pki.files import certificates_in
 from kvshim.pki.revocations import Revocations

@@ -6,9 +6,10 @@ from types import SimpleNamespace
 import pytest
 
 from kvshim.base.errors import KvshimError
-from kvshim.cli import slow_destination
 from kvshim.cli.data import backup
 from kvshim.cli.main import main
+from kvshim.cli.terminal import TERMINAL
+from kvshim.machine.backups import slow_destination
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
 
@@ -49,7 +50,7 @@ def test_command_says_that_it_waits_for_the_node(command, tmp_path, monkeypatch)
         wait_until(lambda: said, 30)
         raise KvshimError("hangs")
 
-    monkeypatch.setattr(slow_destination, "say", lambda line, file: said.append(line))
+    monkeypatch.setattr(TERMINAL, "say", lambda line, kind: said.append(line))
     monkeypatch.setattr(backup, "node_at", lambda *_: SimpleNamespace(call=call))
     assert main(["backup", command, f"--data-dir={tmp_path}"]) == 1
     assert says(said[0], wording("backup_sender.still_waiting"))

@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.cli import service
+from kvshim.cli import install_service
 from kvshim.config import ConfigError
 from kvshim.config.datastore_url import split_schema, with_schema
 from kvshim.machine.facts import service_settings
+from kvshim.machine.services import service
 from pglog.connection_string import parse
 from tests.config.helpers import config_of, loaded, refusal
 from tests.support.messages import pattern, says, wording
@@ -126,12 +127,12 @@ def test_service_keeps_a_password_that_came_from_a_variable(monkeypatch, tmp_pat
     installed = []
     monkeypatch.setattr(service_settings, "service_variables", lambda: {VARIABLE: URL})
     monkeypatch.setattr(service, "check", lambda _: None)
-    monkeypatch.setattr(service, "install", lambda flags, *_: installed.extend(flags))
-    service.run([f"--data-dir={tmp_path}"])
+    monkeypatch.setattr(service, "install", lambda _dialog, flags, *_: installed.extend(flags))
+    install_service.run([f"--data-dir={tmp_path}"])
     assert f"--datastore-endpoint={URL}" in installed
     assert not service._lacks_backups(installed, tmp_path)
     with pytest.raises(ConfigError, match=pattern(wording("datastore_url.has_password"))):
-        service.run([f"--datastore-endpoint={URL}"])
+        install_service.run([f"--datastore-endpoint={URL}"])
 
 
 @pytest.mark.parametrize(

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.cli import service
 from kvshim.cli.main import main
 from kvshim.config import service_variables
 from kvshim.config.service_variables import SERVICE_DATA_DIR, service_data_dir
 from kvshim.machine.facts import service_settings
+from kvshim.machine.services import service
 
 LATIN_1_COMMENT = "# größere Platte\n".encode("latin-1")
 

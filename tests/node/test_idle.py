@@ -29,7 +29,6 @@ NEEDLESS = {
     "google.protobuf.json_format": "the JSON gateway",
     "grpc": "--transport=grpcio",
     "jwt": "--auth-token=jwt",
-    "kvshim.cli.cluster.setup": "kvshim setup",
     "kvshim.inspection.kubernetes": "the commands that look inside the store",
     "kvshim.machine": "setup, restore and the move from K3s, k0s or MicroK8s",
     "kvshim.notifications.notifier": "--notify-file and --heartbeat-url-file",

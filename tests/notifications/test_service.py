@@ -7,9 +7,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvshim.cli import service, systemd
+from kvshim.cli import install_service
 from kvshim.config.service_variables import variables_in
 from kvshim.machine.facts import service_settings, service_state
+from kvshim.machine.services import service, systemd
 from tests.support.messages import pattern, wording
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -49,7 +50,9 @@ def private(path: Path, text: str) -> Path:
 def test_roots_files_become_readable_and_the_service_is_not_root(etc, receiver):
     urls = private(etc / "urls", receiver.url)
     beat = private(etc / "closed/beat", receiver.heartbeat_file.read_text())
-    service.run([f"--data-dir={etc}/data", f"--notify-file={urls}", f"--heartbeat-url-file={beat}"])
+    install_service.run(
+        [f"--data-dir={etc}/data", f"--notify-file={urls}", f"--heartbeat-url-file={beat}"]
+    )
     assert "User=daemon\n" in systemd.DROP_IN.read_text()
     variables = variables_in(systemd.VARIABLES.read_text())
     copy = Path(variables["KVSHIM_HEARTBEAT_URL_FILE"])
@@ -65,11 +68,13 @@ def test_roots_files_become_readable_and_the_service_is_not_root(etc, receiver):
 def test_file_in_a_config_file_becomes_readable(etc, receiver):
     beat = private(etc / "beat", receiver.heartbeat_file.read_text())
     (etc / "config").write_text(f"data-dir: {etc}/data\nheartbeat-url-file: {beat}\n")
-    service.run([f"--config-file={etc}/config"])
+    install_service.run([f"--config-file={etc}/config"])
     assert service._may_read(str(beat))
 
 
 def test_install_service_refuses_an_unusable_file_before_it_changes_anything(etc):
     with pytest.raises(systemd.ServiceError, match=pattern(wording("notify.no_url"))):
-        service.run([f"--data-dir={etc}/data", f"--notify-file={private(etc / 'urls', '')}"])
+        install_service.run(
+            [f"--data-dir={etc}/data", f"--notify-file={private(etc / 'urls', '')}"]
+        )
     assert not systemd.VARIABLES.exists()

@@ -13,12 +13,12 @@ import pytest
 
 from kvshim.admin.calls import AddNodeRequest
 from kvshim.base.errors import RequestTimedOut
-from kvshim.cli import service
-from kvshim.cli.cluster.setup import joining
 from kvshim.cli.main import main
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined
 from kvshim.config import LoadedConfig, load
 from kvshim.machine.facts import service_settings, service_state
+from kvshim.machine.join import joining
+from kvshim.machine.services import service
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
 from kvshim.store.backend.datadir import DataDir

@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock, Mock, patch
 import pytest
 
 from kvshim.base.errors import RequestTimedOut
-from kvshim.cli import service
 from kvshim.cluster.joining.admission import TOKEN_TTL_SECONDS
 from kvshim.machine.facts import service_settings, service_state
+from kvshim.machine.services import service
 from kvshim.pki.files import Pki
 from kvshim.store.backend import kept_files
 from kvshim.store.backend.datadir import DataDir

@@ -12,10 +12,7 @@ import click
 
 from kvshim.admin.calls import ADD_NODE, AddNodeRequest
 from kvshim.base.errors import CommandUsageError, KvshimError
-from kvshim.cli import service
 from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change
-from kvshim.cli.cluster.replaced_clusters import replacing_options
-from kvshim.cli.distributions import added_node_lines, microk8s_join
 from kvshim.cli.output import say
 from kvshim.cluster.membership.joined import JOINED_NAME
 from kvshim.config.backup_url import CLOUD_FILES, BackupUrl
@@ -30,6 +27,9 @@ from kvshim.config.service_variables import (
 from kvshim.config.url import is_local
 from kvshim.machine.facts import service_settings
 from kvshim.machine.facts.local_node import node_at
+from kvshim.machine.facts.permissions import as_root
+from kvshim.machine.facts.replaced_clusters import replacing_options
+from kvshim.machine.kubernetes.advice import added_node_lines, microk8s_join
 from kvshim.store.backend.member_file import read_member
 
 
@@ -72,11 +72,11 @@ def run(data_dir: Path, renew: str, replace: str | None, address: str) -> None:
     by_setup = " --setup-for=" in answer.command and " --install-service" in answer.command
     options = replacing_options(data_dir) if by_setup and not (renew or replace) else []
     command = " ".join([answer.command, *options])
-    command = service.as_root(command) if by_setup else command
+    command = as_root(command) if by_setup else command
     is_new_at_terminal = by_setup and sys.stdout.isatty() and not (renew or replace or options)
     host = answer.address.rpartition(":")[0]
     if is_new_at_terminal and (join := microk8s_join(data_dir, host)):
-        say(f"{command} && {service.as_root(join)}")
+        say(f"{command} && {as_root(join)}")
         _hint("This abandons the cluster that MicroK8s has on that machine, with all its objects.")
     else:
         say(command)

@@ -17,9 +17,9 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.cluster.missing_certs import why_none
-from kvshim.cli.distributions import unread_folder_lines
 from kvshim.cli.output import say
 from kvshim.machine.facts.local_node import node_at
+from kvshim.machine.kubernetes.advice import unread_folder_lines
 from kvshim.machine.kubernetes.kubeadm import kubeadm_settings
 from kvshim.pki.certificates import PkiError, inspect
 from kvshim.pki.client_ca import CLIENT_VALIDITY, ClientAuthority

@@ -7,7 +7,7 @@ import click
 from kvshim.base.text import utc
 from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, data_dir_to_change
 from kvshim.cli.cluster.missing_certs import why_none
-from kvshim.cli.distributions import distribution_option, installed_distribution
+from kvshim.cli.distribution_option import distribution_option, installed_distribution
 from kvshim.cli.output import say
 from kvshim.inspection.scratch import scratch_dir
 from kvshim.pki.certificates import PkiError, inspect

@@ -7,10 +7,10 @@ import click
 
 from kvshim.admin.calls import REMOVE_NODE, MemberRequest, RemoveNodeReply
 from kvshim.cli.admin_options import click_command, data_dir_option, data_dir_to_change
-from kvshim.cli.distributions import removed_node_lines
 from kvshim.cli.output import say
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.machine.facts.local_node import node_at
+from kvshim.machine.kubernetes.advice import removed_node_lines
 from kvshim.pki.files import Pki
 from kvshim.store.backend.member_file import read_member
 

@@ -104,7 +104,7 @@ def run(
         try:
             found = ask()
         except NotRunning as error:
-            from kvshim.cli.cluster.stopped_node import explained
+            from kvshim.machine.facts.stopped_node import explained
 
             why = explained(error, data_dir)
             raise why.with_advice([*hidden_service_steps(data_dir), *why.steps]) from None

@@ -24,17 +24,13 @@ from kvshim.cli.admin_options import (
     output_option,
     run_command,
 )
-from kvshim.cli.backup_source import (
-    BackupSource,
-    check_pin,
-    cluster_option,
-    key_file_option,
-    read_keys,
-)
+from kvshim.cli.backup_source import BackupSource, check_pin, cluster_option, key_file_option
 from kvshim.cli.data import backup_list, backup_prune
 from kvshim.cli.output import outliving_reader, say
-from kvshim.cli.slow_destination import NODE_SECONDS_MAX, waiting_for_node
+from kvshim.cli.terminal import TERMINAL
 from kvshim.config.values import parse_duration
+from kvshim.machine.backups.backup_access import read_keys
+from kvshim.machine.backups.slow_destination import NODE_SECONDS_MAX, waiting_for_node
 from kvshim.machine.facts.local_node import node_at
 
 
@@ -102,7 +98,9 @@ def _verify(
     max_age_ms = None if max_age is None else _duration_ms(max_age)
     source = BackupSource.to_read(url, key_files, lambda: data_dir_to_read(data_dir))
     options = backup_verify.VerifyOptions(cluster, every, max_age_ms, output)
-    return run_cancellable(backup_verify.verify(source, read_keys(source.key_files), options))
+    return run_cancellable(
+        backup_verify.verify(source, read_keys(TERMINAL, source.key_files), options)
+    )
 
 
 @_backup.command("now")
@@ -111,7 +109,7 @@ def _verify(
 def _now(pin: str | None, data_dir: Path) -> int:
     """Make a full backup on the local node, and verify it. Exits with 1 unless it is verified."""
     pin, node = check_pin(pin), node_at(data_dir_to_read(data_dir), NODE_SECONDS_MAX)
-    with waiting_for_node():
+    with waiting_for_node(TERMINAL):
         done = node.call(BACKUP_NOW, BackupNowRequest(pin))
     say(f"Sent a full backup of revision {done.revision} to {done.url}.")
     if not done.verified:
@@ -142,7 +140,7 @@ def _dismiss(data_dir: Path) -> None:
 
     This ends the warning about that history, which can still be restored.
     """
-    with waiting_for_node():
+    with waiting_for_node(TERMINAL):
         done = node_at(data_dir_to_change(data_dir), NODE_SECONDS_MAX).call(BACKUP_DISMISS, Empty())
     for label in done.clusters:
         say(f"Dismissed the warning about cluster {label}. Its backups are kept.")
@@ -179,7 +177,7 @@ def _prune(
             "only a running cluster knows its retention: omit the URL and run this on a member, or"
             " pass --cluster to delete all backups of a cluster"
         )
-    with waiting_for_node():
+    with waiting_for_node(TERMINAL):
         done = node_at(data_dir_to_change(data_dir), NODE_SECONDS_MAX).call(
             BACKUP_PRUNE, PruneRequest(dry_run)
         )

@@ -11,8 +11,8 @@ from kvshim.backup.layout.spans import PRECISION_MS
 from kvshim.backup.layout.times import format_age
 from kvshim.backup.restore.restore_selection import named, origin
 from kvshim.base.text import rough_size
-from kvshim.cli.backup_source import open_backups
 from kvshim.cli.output import say, say_json
+from kvshim.machine.backups.backup_access import open_backups
 
 
 async def show(url: str, cluster: str, output: str) -> int:

@@ -13,9 +13,10 @@ from kvshim.backup.restore.restore_selection import BackupNotFound, describe, na
 from kvshim.backup.work.pruning import Pruned, Pruner
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import duration_flag, rough_size, shell
-from kvshim.cli.backup_source import BackupSource, open_backups
+from kvshim.cli.backup_source import BackupSource
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
+from kvshim.machine.backups.backup_access import open_backups
 
 WATCH_SECONDS: Final = 10.0
 """A running cluster sends something within this time, at the default interval."""

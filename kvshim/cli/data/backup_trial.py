@@ -17,7 +17,8 @@ from kvshim.backup.restore.restore_plan import (
 )
 from kvshim.base.cancellation import CommandStopped, run_cancellable
 from kvshim.base.errors import KvshimError
-from kvshim.cli.progress import SuccessiveBars
+from kvshim.base.progress import SuccessiveBars
+from kvshim.cli.progress import progress_bar
 from kvshim.cluster.operator.newest_data import Candidate, DataComparison, End
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
 from kvshim.store.backend.disk_reserve import require_space
@@ -52,7 +53,7 @@ async def _rebuild(label: str, setup: NodeSetup) -> RebuiltStore:
     destination, keys = await open_to_read(setup.backup_to), await keyring_in(setup.backup_key_file)
     plan = await plan_restore(destination, RestorePoint(cluster=label, allow_missing=True), keys)
     remove_leftovers()
-    with scratch_dir() as scratch, SuccessiveBars() as bars:
+    with scratch_dir() as scratch, SuccessiveBars(progress_bar) as bars:
         require_space(scratch, plan.manifest.size + plan.backup.size, instead=", or set TMPDIR")
         store, rebuilt = await plan.rebuild(scratch / "kv-1.db", bars.begin)
         store.close()

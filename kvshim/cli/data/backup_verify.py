@@ -12,10 +12,12 @@ from kvshim.backup.restore.restore_selection import named
 from kvshim.backup.restore.verification import Verification, VerificationResult
 from kvshim.backup.sending.moments import CLOCK_MS_MAX
 from kvshim.base.errors import KvshimError
-from kvshim.cli.backup_source import BackupSource, open_backups
+from kvshim.base.progress import SuccessiveBars
+from kvshim.cli.backup_source import BackupSource
 from kvshim.cli.output import say, say_json
-from kvshim.cli.progress import SuccessiveBars
+from kvshim.cli.progress import progress_bar
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
+from kvshim.machine.backups.backup_access import open_backups
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +106,7 @@ async def _verify_history(
     options: VerifyOptions,
     result: _Result,
 ) -> None:
-    with scratch_dir() as folder, SuccessiveBars() as bars:
+    with scratch_dir() as folder, SuccessiveBars(progress_bar) as bars:
         verification = Verification(destination, history, keys, folder, bars.begin)
         for problem in await verification.missing():
             _report_problem(problem, options, result)

@@ -17,16 +17,22 @@ from kvshim.base.advice import STEP_PREFIX, Step, labelled, lines, printed
 from kvshim.base.errors import CommandUsageError, KvshimError, os_errors_as
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import DataDirPath, FilePath, run_command
-from kvshim.cli.backup_source import destination_above, holds_backups, use_service_credentials
+from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.data.damaged_source import naming_the_way_out
 from kvshim.cli.data.import_url import is_url, url_argument, url_from_file, url_from_variable
-from kvshim.cli.data.restore_flags import NodeFlags, given_flags, is_for_service, with_local_clients
 from kvshim.cli.output import outliving_reader, say
 from kvshim.cli.progress import progress_bar
 from kvshim.cli.prompts import PASSWORD_VARIABLE, name_and_password
 from kvshim.config.datastore_url import SCHEMES
 from kvshim.inspection.scratch import scratch_dir
+from kvshim.machine.backups.backup_access import destination_above, holds_backups
 from kvshim.machine.facts.permissions import refuse_unreadable
+from kvshim.machine.restore.restore_flags import (
+    NodeFlags,
+    given_flags,
+    is_for_service,
+    with_local_clients,
+)
 from kvshim.node.importing.files import import_files
 from kvshim.node.importing.in_place import (
     Converted,

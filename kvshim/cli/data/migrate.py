@@ -12,11 +12,11 @@ import click
 from kvshim.base.advice import printed
 from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.cli.admin_options import data_dir_option, data_dir_to_read, run_command
-from kvshim.cli.distributions import distribution_option, installed_distribution
+from kvshim.cli.distribution_option import distribution_option, installed_distribution
 from kvshim.cli.output import LABELS, Style, say
-from kvshim.cli.plan_text import command_block, plan_lines, save_plan, wrapped
 from kvshim.cli.progress import passing_bars
 from kvshim.config.backup_url import absolute_destination, check_backup_url
+from kvshim.machine.migration.plan_text import command_block, plan_lines, save_plan, wrapped
 
 _MARKS: Final = {"^OK": Style.GREEN, "^FAILED": Style.RED, "^SKIPPED": Style.YELLOW}
 

@@ -32,7 +32,6 @@ from kvshim.cli.data.salvage_price import (
     say_estimate,
     say_price,
 )
-from kvshim.cli.distributions import added_node_lines, new_certificate_lines
 from kvshim.cli.output import say
 from kvshim.cli.prompts import confirm
 from kvshim.cluster.operator.newest_data import (
@@ -42,6 +41,7 @@ from kvshim.cluster.operator.newest_data import (
     RecoveryProcedure,
 )
 from kvshim.config.service_variables import service_data_dir, service_setting, service_variables
+from kvshim.machine.kubernetes.advice import added_node_lines, new_certificate_lines
 from kvshim.node.outdated.ways_on import serve_own_data
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki

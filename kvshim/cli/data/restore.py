@@ -19,23 +19,33 @@ from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import DataDirPath, click_command
-from kvshim.cli.backup_source import (
-    holds_backups,
-    refuse_backup_file,
-    service_key_files,
-    use_service_credentials,
-)
+from kvshim.cli.backup_source import refuse_backup_file, use_service_credentials
 from kvshim.cli.become_node import become_node
-from kvshim.cli.data import import_data, restore_guided
+from kvshim.cli.data import import_data
 from kvshim.cli.data.damaged_source import restore_file
-from kvshim.cli.data.restore_choice import (
-    Choice,
-    choice_options,
-    describe,
-    say_restored,
-    warn_if_alive,
+from kvshim.cli.data.restore_options import choice_options
+from kvshim.cli.data.snapshot_preview import preview_file
+from kvshim.cli.output import outliving_reader, say
+from kvshim.cli.terminal import TERMINAL
+from kvshim.cluster.membership.own_address import peer_url
+from kvshim.config.backup_url import BackupUrl
+from kvshim.config.environment import given_variables
+from kvshim.config.service_variables import (
+    SERVICE_BACKUP_DIR,
+    is_service_unreadable,
+    service_data_dir,
+    service_setting,
 )
-from kvshim.cli.data.restore_flags import (
+from kvshim.config.url import Url
+from kvshim.machine.backups.backup_access import holds_backups, service_key_files
+from kvshim.machine.backups.slow_destination import require_response
+from kvshim.machine.backups.store_credentials import (
+    credentials_among,
+)
+from kvshim.machine.facts.service_settings import is_installed
+from kvshim.machine.restore import restore_guided
+from kvshim.machine.restore.restore_choice import Choice, describe, say_restored, warn_if_alive
+from kvshim.machine.restore.restore_flags import (
     LOOPBACK,
     NodeFlags,
     as_sole_member,
@@ -48,30 +58,17 @@ from kvshim.cli.data.restore_flags import (
     with_old_settings,
     with_rehearsal_ports,
 )
-from kvshim.cli.data.restore_guided import IN_PLACE, GuidedRestore
-from kvshim.cli.data.restore_member import make_member, new_member, peer_address
-from kvshim.cli.data.restore_preview import preview_backups, preview_file
-from kvshim.cli.data.restore_steps import (
+from kvshim.machine.restore.restore_guided import IN_PLACE, GuidedRestore
+from kvshim.machine.restore.restore_member import make_member, new_member, peer_address
+from kvshim.machine.restore.restore_preview import preview_backups
+from kvshim.machine.restore.restore_steps import (
     by_hand_lines,
     new_cluster_lines,
     rehearsal_lines,
     runner_lines,
     start_lines,
 )
-from kvshim.cli.output import outliving_reader, say
-from kvshim.cli.service import is_hidden
-from kvshim.cli.slow_destination import require_response
-from kvshim.cluster.membership.own_address import peer_url
-from kvshim.config.backup_url import BackupUrl
-from kvshim.config.environment import given_variables
-from kvshim.config.service_variables import (
-    SERVICE_BACKUP_DIR,
-    is_service_unreadable,
-    service_data_dir,
-    service_setting,
-)
-from kvshim.config.url import Url
-from kvshim.machine.facts.service_settings import is_installed
+from kvshim.machine.services.service import is_hidden
 from kvshim.node.importing.in_place import InPlaceRequest, is_in_place
 from kvshim.node.importing.options import ImportOptions, ImportReport
 from kvshim.node.startup.restored_peers import needs_own_ca
@@ -212,9 +209,11 @@ def run(
     if source is None:
         choice = choice.of_node(service_data_dir())
     is_plain = not (data_dir or replaces or rehearse or dry_run or start or _names_store(source))
-    if is_plain and not member and (is_confirmed or restore_guided.is_offered()):
+    if is_plain and not member and (is_confirmed or restore_guided.is_offered(TERMINAL)):
         return restore_guided.run(
-            GuidedRestore(source, choice, own_address, flags, allow_running, is_confirmed)
+            TERMINAL,
+            GuidedRestore(source, choice, own_address, flags, allow_running, is_confirmed),
+            credentials_among(os.environ),
         )
     if is_confirmed:
         raise CommandUsageError(
@@ -267,10 +266,10 @@ def _restore_or_preview(request: _Request, data_dir: Path | None, *, dry_run: bo
         _dry_run(source, file, choice, replaced)
         return 0
     if request.rehearses:
-        node = _rehearse(request, file, rehearsal_flags(request.flags, data_dir))
+        node = _rehearse(request, file, rehearsal_flags(TERMINAL, request.flags, data_dir))
         say(*start_lines(node, starts=request.starts, is_rehearsal=True), *rehearsal_lines(node))
     else:
-        node = as_sole_member(given_flags(request.flags, data_dir, starts=request.starts))
+        node = as_sole_member(TERMINAL, given_flags(request.flags, data_dir, starts=request.starts))
         if in_place:
             _convert_etcd(request, data_dir, node)
             return 0
@@ -287,7 +286,7 @@ def _sudo_hint() -> str:
 
 def _check_folders(source: str, data_dir: Path | None, member: str, *, replaces: bool) -> bool:
     """Return whether the source is etcd's data in `data_dir` itself. Raises `KvshimError`."""
-    require_response(source)
+    require_response(TERMINAL, source)
     folder = BackupUrl(source).folder
     in_place = folder is not None and data_dir is not None and is_in_place(folder, data_dir)
     if not in_place:
@@ -304,9 +303,9 @@ def _check_folders(source: str, data_dir: Path | None, member: str, *, replaces:
 
 def _dry_run(source: str, file: Path | None, choice: Choice, replaced: Path | None) -> None:
     if replaced is None:
-        run_cancellable(describe(source, choice))
+        run_cancellable(describe(TERMINAL, source, choice))
     elif file is None:
-        preview_backups(run_cancellable(choice.plan(source)), replaced)
+        preview_backups(TERMINAL, run_cancellable(choice.plan(TERMINAL, source)), replaced)
     else:
         preview_file(file, choice, replaced)
 
@@ -361,19 +360,19 @@ def _restore_backup(request: _Request, data_dir: Path, node: NodeFlags) -> NodeF
     new, given = new_member(node, request.address), node
     node = with_backups(node, source, choice.key_file)
     with _target(request, data_dir, given, RestoreSource(source, choice.point.cluster)) as path:
-        plan = run_cancellable(choice.plan(source))
+        plan = run_cancellable(choice.plan(TERMINAL, source))
         if not (request.replaces or request.allows_running):
             refuse_beside_sender(source, plan.family, say)
-        made = make_member(plan, path, new)
-        say_restored(plan, choice, made.rebuilt, replaces=path != node.config.data_dir)
-        warn_if_alive(plan)
+        made = make_member(TERMINAL, plan, path, new)
+        say_restored(TERMINAL, plan, choice, made.rebuilt, replaces=path != node.config.data_dir)
+        warn_if_alive(TERMINAL, plan)
         say(*new_cluster_lines(made, is_rehearsal=False))
     if made.rebuilt.backup.encrypted and (own_keys := service_key_files()):
         node = with_backups(node, source, own_keys[0])
     if lines := runner_lines(node, made.old, starts=starts):
         say(*lines)
         return node
-    node = with_old_flags(node, made.old, new.address, starts=starts)
+    node = with_old_flags(TERMINAL, node, made.old, new.address, starts=starts)
     folder = BackupUrl(source).folder
     if node.by_setup and not given.config.backup and folder and is_hidden(folder.absolute()):
         node = node.changed({"backup-to": str(SERVICE_BACKUP_DIR)})  # the service cannot use it
@@ -383,18 +382,18 @@ def _restore_backup(request: _Request, data_dir: Path, node: NodeFlags) -> NodeF
 
 def _rehearse(request: _Request, file: Path | None, node: NodeFlags) -> NodeFlags:
     """Restore a rehearsal, and return the node's complete flags."""
-    node, (client_port, peer_port) = as_sole_member(node), unused_ports(2)
+    node, (client_port, peer_port) = as_sole_member(TERMINAL, node), unused_ports(2)
     if file is not None:
         _load_file(request, file, node, node.config.data_dir, mark_rehearsal)
         return with_rehearsal_ports(node, client_port)
     source, choice = request.source, request.choice
     address = peer_address(node, request.address, lambda: peer_url(f"{LOOPBACK}:{peer_port}"))
     new = NewMember(address, needs_own_ca(node.config), rehearsal=True)
-    plan = run_cancellable(choice.plan(source))
-    made = make_member(plan, node.config.data_dir, new)
-    say_restored(plan, choice, made.rebuilt, replaces=False)
+    plan = run_cancellable(choice.plan(TERMINAL, source))
+    made = make_member(TERMINAL, plan, node.config.data_dir, new)
+    say_restored(TERMINAL, plan, choice, made.rebuilt, replaces=False)
     say(*new_cluster_lines(made, is_rehearsal=True))
-    return with_rehearsal_ports(with_old_settings(node, made.old, address), client_port)
+    return with_rehearsal_ports(with_old_settings(TERMINAL, node, made.old, address), client_port)
 
 
 def _start(node: NodeFlags) -> int:
@@ -406,7 +405,7 @@ def _start(node: NodeFlags) -> int:
 
 def _names_store(source: str | None) -> bool:
     if source:
-        require_response(source)
+        require_response(TERMINAL, source)
     return bool(source and _store_file(source))
 
 

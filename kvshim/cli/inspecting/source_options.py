@@ -18,14 +18,12 @@ from kvshim.base.progress import Progress, no_progress
 from kvshim.cli.admin_options import FilePath, data_dir_to_read, data_dir_unless
 from kvshim.cli.backup_source import (
     cluster_option,
-    holds_backups,
     key_file_option,
     refuse_backup_file,
-    service_key_files,
     use_service_credentials,
 )
 from kvshim.cli.output import say
-from kvshim.cli.slow_destination import require_response
+from kvshim.cli.terminal import TERMINAL
 from kvshim.cli.time_option import parse_time
 from kvshim.config.backup_url import BackupUrl
 from kvshim.inspection.inspector import Decoding, Inspector, Target
@@ -37,6 +35,8 @@ from kvshim.inspection.periods import When
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
 from kvshim.inspection.source import Moment
 from kvshim.inspection.store_source import StoreSource
+from kvshim.machine.backups.backup_access import holds_backups, service_key_files
+from kvshim.machine.backups.slow_destination import require_response
 from kvshim.machine.facts.permissions import refuse_unreadable
 from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.backend.saved_store import is_store
@@ -335,7 +335,7 @@ def _encryption(path: Path | None) -> EncryptionConfig | None:
 
 def _stored_at(source: str) -> Path | None:
     """The file or directory of a store that --from names; None for a backup destination."""
-    require_response(source)
+    require_response(TERMINAL, source)
     path = BackupUrl(source).folder
     if path is None or holds_backups(path):
         return None

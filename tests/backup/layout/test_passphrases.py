@@ -6,7 +6,7 @@ import pytest
 
 from kvshim.backup.layout.encryption import KeyFileError, key_of, keyring_of, read_keyring
 from kvshim.base.errors import KvshimError
-from kvshim.cli.cluster.setup.plan import read_text
+from kvshim.machine.setup.plan import read_text
 from tests.support.messages import pattern, wording
 
 WORDS = "correct horse battery"

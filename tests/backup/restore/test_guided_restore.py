@@ -23,17 +23,20 @@ from kvshim.backup.layout.encryption import cipher_for, new_backup_key
 from kvshim.backup.layout.names import KEYS
 from kvshim.backup.layout.times import format_moment
 from kvshim.base.errors import CommandUsageError, KvshimError
-from kvshim.cli import node_units, service
 from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.cluster import join
-from kvshim.cli.cluster.replaced_clusters import replacing_options
-from kvshim.cli.cluster.setup import old_cluster
-from kvshim.cli.cluster.setup.choices import NotMounted
-from kvshim.cli.data import backup, restore, restore_guided
+from kvshim.cli.data import backup, restore
+from kvshim.cli.terminal import TERMINAL
 from kvshim.cluster.joining.joiner import JoinRefused
 from kvshim.config import service_variables
 from kvshim.machine.facts import service_settings, service_state, unit_state
+from kvshim.machine.facts.replaced_clusters import replacing_options
+from kvshim.machine.join import old_cluster
+from kvshim.machine.join import procedure as join_procedure
 from kvshim.machine.kubernetes import distributions
+from kvshim.machine.restore import restore_guided
+from kvshim.machine.services import node_units, service
+from kvshim.machine.setup.choices import NotMounted
 from kvshim.pb.etcd.rpc_pb2 import PutRequest
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -104,7 +107,7 @@ class Machine:
         patch.setattr(second_writer, "WATCH_SECONDS", 0)
         patch.setattr(service_state, "has_systemd", lambda: True)
         patch.setattr(service, "check", lambda _: None)
-        patch.setattr(restore_guided.setup, "run", self._set_up)
+        patch.setattr(restore_guided, "set_up", self._set_up)
         patch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: True))
         patch.setattr("builtins.input", self._answer)
         patch.setattr("getpass.getpass", self._answer)
@@ -144,8 +147,9 @@ class Machine:
         self.questions.append(question)
         return self.answers.pop(0)
 
-    def _set_up(self, arguments):
-        self.set_up_with = arguments
+    def _set_up(self, _dialog, options, _credentials):
+        self.set_up_with = [f"--{name}={text}" for name, text in options.given.items()]
+        self.set_up_with += ["--no-encryption"] * options.no_encryption
         return 0
 
     def _systemctl(self, verb, *arguments):
@@ -349,7 +353,7 @@ def test_bare_machine_checks_the_new_destination_before_it_restores(machine):
 
 
 def test_script_must_choose_a_key_or_none_for_a_new_share(machine, monkeypatch):
-    monkeypatch.setattr(restore_guided, "check_new_destination", lambda _: None)
+    monkeypatch.setattr(restore_guided, "check_new_destination", lambda *_: None)
     back_up(machine.backups, key=None)
     command = ("--in-place", "--from", machine.backups, "--", f"--backup-to={machine.root}/share")
     with pytest.raises(CommandUsageError, match=pattern(wording("restore.choose_key"))):
@@ -459,7 +463,9 @@ def test_join_changes_nothing_until_a_voter_has_accepted_the_token(machine):
     machine.become_node()
     config = service_settings.config_of(service_settings.with_service_settings([]))
     with pytest.raises(KvshimError):
-        old_cluster.set_aside(config, JoinToken(bytes(16), "0" * 64), "127.0.0.1:1", asks=False)
+        old_cluster.set_aside(
+            TERMINAL, config, JoinToken(bytes(16), "0" * 64), "127.0.0.1:1", asks=False
+        )
     machine.assert_unchanged()
 
 
@@ -467,8 +473,8 @@ def test_used_token_is_not_blamed_on_the_directory_that_the_join_has_emptied(mac
     async def refuse(*_):
         raise JoinRefused("used")
 
-    monkeypatch.setattr(join, "join", refuse)
-    monkeypatch.setattr(join, "host_towards", lambda _: "127.0.0.1")
+    monkeypatch.setattr(join_procedure, "join", refuse)
+    monkeypatch.setattr(join_procedure, "host_towards", lambda _: "127.0.0.1")
     line = f"127.0.0.1:1#{JoinToken(bytes(16), '0' * 64).text} --replace-cluster=c1"
     with pytest.raises(JoinRefused, match=r"^used$"):
         join.run([*line.split(), "--install-service", "--setup-for=k3s"])

@@ -19,8 +19,9 @@ from kvshim.backup.layout.times import format_time
 from kvshim.backup.restore.restore_plan import RestorePoint, plan_restore
 from kvshim.base.errors import CommandUsageError, KvshimError, StartupError
 from kvshim.base.types import LeaseID
-from kvshim.cli.data import restore, restore_member
+from kvshim.cli.data import restore
 from kvshim.config.role_numbers import RoleNumbers
+from kvshim.machine.restore import restore_member
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim import member_pb2
 from kvshim.pb.kvshim.command_pb2 import Command, LeaseCheckpointRequest

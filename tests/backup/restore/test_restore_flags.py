@@ -7,11 +7,13 @@ import pytest
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import utc
-from kvshim.cli import service
-from kvshim.cli.data import restore, restore_flags
+from kvshim.cli.data import restore
+from kvshim.cli.terminal import TERMINAL
 from kvshim.config.joiner_flags import shared_flags
 from kvshim.config.url import parse_url
 from kvshim.machine.facts import service_settings, service_state
+from kvshim.machine.restore import restore_flags
+from kvshim.machine.services import service
 from kvshim.pb.kvshim.member_pb2 import BackupRetention, Member
 from kvshim.pki.files import Pki
 from kvshim.recovery.offline.restored_member import OldCluster
@@ -113,7 +115,10 @@ def test_restore_on_another_machine_names_the_old_client_urls(restoring):
 def test_store_above_the_default_quota_gets_a_quota():
     flags = restore_flags.NodeFlags.of([])
     old, address = OldCluster(bytes_in_use=3 << 30), parse_url("https://10.0.0.1:2380")
-    assert restore_flags.with_old_settings(flags, old, address).config.quota_backend_bytes > 3 << 30
+    assert (
+        restore_flags.with_old_settings(TERMINAL, flags, old, address).config.quota_backend_bytes
+        > 3 << 30
+    )
 
 
 def test_restore_with_peer_certificates_makes_no_ca(restoring, tmp_path):

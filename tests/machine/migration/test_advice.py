@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from kvshim.base.progress import no_progress
-from kvshim.cli import distributions
+from kvshim.cli.distribution_option import installed_distribution
 from kvshim.cli.main import main
+from kvshim.machine.kubernetes import advice
 from kvshim.machine.kubernetes.sources import StoreEndpoint
 from kvshim.machine.migration.check import check_migration
 from kvshim.pki.certificates import inspect
@@ -76,7 +77,7 @@ class Site:
 def site(tmp_path, monkeypatch, capsys):
     site = Site(tmp_path, capsys)
     monkeypatch.setattr("kvshim.machine.kubernetes.distributions.ROOT", tmp_path)
-    monkeypatch.setattr(distributions, "service_data_dir", lambda: site.node.data)
+    monkeypatch.setattr(advice, "service_data_dir", lambda: site.node.data)
     site.certs.mkdir(parents=True)
     try:
         for made, used in zip(ClientFiles.in_folder(site.start("first")), site.files, strict=True):
@@ -97,7 +98,7 @@ def follow(site: Site, advice: str, name: str) -> None:
     """Start the node with its new CA, and run the advised command."""
     site.start("second")
     assert not site.is_connected()
-    found = distributions.installed_distribution(None)
+    found = installed_distribution(None)
     with closing(check_migration(found, site.node.data, no_progress)) as lines:
         assert next(lines)[1].commands[0].startswith("kvshim certs install")
     assert all(str(path) in advice for path in site.files)
@@ -150,7 +151,7 @@ def test_renewal_keeps_owners_and_names_the_files_in_use(site):
 
 def test_check_notices_a_leave_that_emptied_dqlite(site, monkeypatch):
     def mark() -> str:
-        found = distributions.installed_distribution(None)
+        found = installed_distribution(None)
         return dict(check_migration(found, site.node.data, no_progress))["nodes"].mark
 
     no_nodes = subprocess.CompletedProcess([], 0, '{"items": []}')

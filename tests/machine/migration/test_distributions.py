@@ -16,7 +16,7 @@ import yaml
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import no_progress
 from kvshim.machine.kubernetes.detection import find_distribution
-from kvshim.machine.kubernetes.k3s import steps as k3s
+from kvshim.machine.kubernetes.k3s import steps
 from kvshim.machine.kubernetes.sources import StoreEndpoint, StoreFiles
 from kvshim.machine.kubernetes.steps import ENDPOINT, Distribution
 from kvshim.machine.kubernetes.units import read_unit
@@ -177,7 +177,7 @@ def test_k0s_metrics_scraper_gets_kvshims_certificate_until_the_way_back(tmp_pat
     ],
 )
 def test_k3s_setting_that_the_move_breaks_is_named(tmp_path, monkeypatch, name, files):
-    monkeypatch.setattr(k3s, "_etcd_url", lambda: ENDPOINT)
+    monkeypatch.setattr(steps, "_etcd_url", lambda: ENDPOINT)
     monkeypatch.setattr(StoreEndpoint, "member_hosts", lambda *_: [])
     plain = k3s_files() | {"var/lib/rancher/k3s/server/db/etcd/member/wal/0": ""}
     assert not installed(tmp_path, plain).procedure().warnings

@@ -11,7 +11,6 @@ import pytest
 from kvshim.base.advice import printed
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import no_progress
-from kvshim.cli.plan_text import way_back_lines
 from kvshim.cli.sudo import with_sudo
 from kvshim.machine.facts.service_settings import holds_unserved_import
 from kvshim.machine.facts.state import STATE_FLAG, HostState
@@ -19,6 +18,7 @@ from kvshim.machine.kubernetes.detection import find_distribution
 from kvshim.machine.kubernetes.sources import StoreFiles
 from kvshim.machine.migration import preflight
 from kvshim.machine.migration.move import flags_for_import, own_clusters
+from kvshim.machine.migration.plan_text import way_back_lines
 from kvshim.node.importing.options import ImportChecks, ImportOptions
 from kvshim.store.backend.member_file import Began, MemberNote, write_member
 from kvshim.store.backend.session import storage_error

@@ -11,12 +11,13 @@ import pytest
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import no_progress
 from kvshim.base.types import KeyRange
-from kvshim.cli.cluster.setup.moving import SetupMove
+from kvshim.cli.terminal import TERMINAL
 from kvshim.machine.kubernetes.check_line import failed, ok
 from kvshim.machine.kubernetes.detection import find_distribution
 from kvshim.machine.migration import move as moves
 from kvshim.machine.migration import way_back
 from kvshim.machine.migration.move import Move
+from kvshim.machine.setup.moving import SetupMove
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
 from kvshim.serving.transport.client.grpcio_client import EtcdSource, SourceError
 from kvshim.store.backend.files import wal_of
@@ -94,7 +95,7 @@ class Server:
     @contextmanager
     def moving(self, meanwhile=lambda: None):
         """The block stands for the rest of `setup`."""
-        setup = SetupMove(self.move, self.procedure, may_be_written=False)
+        setup = SetupMove(TERMINAL, self.move, self.procedure, may_be_written=False)
         with instant_watch(meanwhile), setup.switched():
             yield setup
 

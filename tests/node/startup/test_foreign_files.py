@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from kvshim.base.errors import KvshimError, StartupError
-from kvshim.cli import service, systemd
 from kvshim.cli.data.recover import run as recover
 from kvshim.logs import LogEvent
+from kvshim.machine.services import service, systemd
 from kvshim.node.front_ends.moved_log import follow_moved_log, record_move
 from kvshim.pki.files import Pki
 from kvshim.recovery.offline.import_staging import DRAFT_NAME, StagingError, drafting, make_data

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from kvshim.base.errors import KvshimError
-from kvshim.cli.cluster.setup.fetching import fetch
 from kvshim.cluster.joining.joiner import calls_before_joining
 from kvshim.cluster.membership.member_calls import SETUP, ask_address
 from kvshim.cluster.membership.setup_messages import SetupRequest
+from kvshim.machine.setup.fetching import fetch
 from kvshim.pki import operations
 from kvshim.pki.certificates import inspect
 from kvshim.pki.files import Pki

@@ -24,7 +24,9 @@ def test_pip_install_from_a_git_url_gives_a_node_that_serves(tmp_path):
     command = [sys.executable, "-m", "pip", "install", "--quiet", *options, f"git+file://{ROOT}"]
     done = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, check=False)
     assert done.returncode == 0, done.stderr
-    assert (installed / "kvshim/cli/kvshim.service").is_file(), "join --install-service needs it"
+    assert (installed / "kvshim/machine/services/kvshim.service").is_file(), (
+        "join --install-service needs it"
+    )
 
     where = "import kvshim; print(kvshim.__file__)"
     for command, said in (

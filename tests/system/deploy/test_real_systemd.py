@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kvshim.base.launch import UNIT
-from kvshim.cli import service
+from kvshim.machine.services import service
 from tests.support.datastore import ETCDCTL, REPOSITORY
 from tests.support.debian import succeed
 from tests.support.hung_share import BINDFS, needs_share

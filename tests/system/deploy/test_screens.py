@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvshim.base.launch import UNIT
-from kvshim.cli import service
+from kvshim.machine.services import service
 from tests.support.datastore import ETCDCTL
 from tests.support.program import KVSHIM
 from tests.support.terminal import command_in, steps_in

@@ -8,12 +8,14 @@ from types import SimpleNamespace
 import pytest
 
 from kvshim.base.errors import KvshimError
-from kvshim.cli import service
+from kvshim.cli import install_service
+from kvshim.cli.terminal import TERMINAL
 from kvshim.config.service_variables import variables_in, with_variables
 from kvshim.machine.facts import service_settings
 from kvshim.machine.kubernetes.k0s.steps import K0s
 from kvshim.machine.kubernetes.k3s.steps import K3s
 from kvshim.machine.kubernetes.microk8s.steps import MicroK8s
+from kvshim.machine.services import service
 from tests.support.messages import pattern, wording
 from tests.support.program import KVSHIM
 
@@ -115,8 +117,8 @@ def test_install_service_adds_nothing_to_a_config_file(monkeypatch, tmp_path):
     installed = []
     monkeypatch.setattr(service_settings, "service_variables", dict)
     monkeypatch.setattr(service, "check", lambda _: None)
-    monkeypatch.setattr(service, "install", lambda flags, *_: installed.extend(flags))
-    service.run([f"--config-file={file}"])
+    monkeypatch.setattr(service, "install", lambda _dialog, flags, *_: installed.extend(flags))
+    install_service.run([f"--config-file={file}"])
     assert installed == [f"--config-file={file}"]
 
 
@@ -145,7 +147,7 @@ def test_interrupted_install_service_leaves_the_service_as_it_was(monkeypatch, t
     mask = os.umask(0o077)
     try:
         with pytest.raises(SystemExit):
-            service.install([], tmp_path)
+            service.install(TERMINAL, [], tmp_path)
     finally:
         os.umask(mask)
     assert restored == [tmp_path]

@@ -15,14 +15,15 @@ import pytest
 from kvshim.advice.machine import Machine
 from kvshim.advice.runners import Runner
 from kvshim.base.json_values import to_json
-from kvshim.cli import service, systemd
 from kvshim.cli.main import main
+from kvshim.cli.terminal import TERMINAL
 from kvshim.cluster.operator.status_values import with_diagnosis
 from kvshim.config import service_variables
 from kvshim.config.service_variables import variables_in
 from kvshim.logs import LogEvent
 from kvshim.machine.facts import service_state
 from kvshim.machine.facts.local_node import ask_node
+from kvshim.machine.services import service, systemd
 from tests.recovery.data_dirs import formed
 from tests.support.datastore import REPOSITORY
 from tests.support.grpc_client import EtcdClient
@@ -51,7 +52,7 @@ class Systemd(Server):
     def install(self, *flags: str) -> None:
         url = f"http://127.0.0.1:{free_ports(1)[0]}"
         urls = (f"--listen-client-urls={url}", f"--advertise-client-urls={url}")
-        service.install([f"--data-dir={self.data}", *urls, *flags], self.data)
+        service.install(TERMINAL, [f"--data-dir={self.data}", *urls, *flags], self.data)
 
     def systemctl(self, *words: str) -> subprocess.CompletedProcess[str]:
         answer = ""

@@ -1,0 +1,22 @@
+"""`kvshim install-service [flags]`: runs the node as a systemd service, now and after each boot."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from kvshim.cli.commands import Syntax
+from kvshim.cli.terminal import TERMINAL
+from kvshim.machine.services.service import install_service
+
+SYNTAX: Final = Syntax(
+    "[flags]",
+    "Run the node as the systemd service kvshim, now and after each boot. Needs root.\n\n"
+    "The flags are saved as variables in /etc/default/kvshim; run the command again to change them."
+    " The default data directory is /var/lib/kvshim. To join an existing cluster, use `kvshim join"
+    " --install-service` instead.",
+    takes_node_flags=True,
+)
+
+
+def run(arguments: Sequence[str]) -> int:
+    install_service(TERMINAL, arguments)
+    return 0

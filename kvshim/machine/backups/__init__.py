@@ -1,0 +1,1 @@
+"""Reaches a backup destination from this machine: its address, credentials and keys."""

@@ -1,0 +1,235 @@
+"""What `kvshim setup` and a join have in common: start the service, connect Kubernetes, check."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from kvshim.admin.calls import BACKUP_SETTINGS, Empty
+from kvshim.admin.status import NodeStatus
+from kvshim.admin.status_codes import StatusCode
+from kvshim.base.advice import printed
+from kvshim.base.text import duration_flag
+from kvshim.cluster.membership.own_address import PEER_PORT
+from kvshim.cluster.membership.role_steps import MemberRole
+from kvshim.cluster.operator.admin_socket import AdminError
+from kvshim.config import Config, SetupFor
+from kvshim.config.backup_url import BackupUrl
+from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES, RETENTION_FLAGS
+from kvshim.config.service_variables import SERVICE_BACKUP_DIR
+from kvshim.config.url import parse_url
+from kvshim.config.values import parse_duration
+from kvshim.machine.dialog import Dialog
+from kvshim.machine.facts.local_node import node_at
+from kvshim.machine.facts.permissions import as_root
+from kvshim.machine.facts.replaced_clusters import awaited_clusters
+from kvshim.machine.facts.state import Host, HostState
+from kvshim.machine.kubernetes.sources import StoreEndpoint
+from kvshim.machine.services import after_stop, node_units
+from kvshim.machine.setup import certificate, checks, refusals
+from kvshim.machine.setup.moving import SetupMove
+from kvshim.machine.setup.plan import SetupPlan
+from kvshim.machine.setup.target import SetupTarget, local_endpoint
+from kvshim.pki.files import Pki
+from raft.paths import exists
+
+_EMPTY_REVISION: Final = 1
+"""That of a store that has never had a key."""
+
+
+def described(plan: SetupPlan, host: Host) -> Iterator[str]:
+    """The files that `complete` would write."""
+    config, target = plan.config, SetupTarget(host)
+    yield from plan.described()
+    yield from after_stop.described(config.setup_for)
+    if _needs_certificate(config, target):
+        yield from map(str, target.files)
+    if host.state is HostState.OTHER_STORE:
+        yield f"{host.data_dir}, with the imported data"
+        yield f"{host.kubernetes.name}'s settings, so that they name kvshim"
+    elif file := target.settings_file(config):
+        yield f"{file[0]}, with:"
+        yield from (f"  {line}" for line in file[1].splitlines())
+    yield from target.notes()
+
+
+def complete(
+    dialog: Dialog, plan: SetupPlan, host: Host, *, has_fetched: bool, move: SetupMove | None = None
+) -> int:
+    """Carry out the plan, and return the exit code. Raises `KvshimError`."""
+    config, target, was_node = plan.config, SetupTarget(host), host.state is HostState.NODE
+    needs_certificate = _needs_certificate(config, target)
+    follows_plan = move is None and target.has_run and host.kubernetes.awaits_certificate
+    plan.carry_out(dialog)
+    after_stop.install(config.setup_for)
+    status = checks.wait_for_data(dialog, config)
+    if needs_certificate:
+        certificate.issue(target.files, config.data_dir, _voters(status))
+        dialog.say(f"Issued the API server's certificate in {target.files.certificate.parent}.")
+    target.write_settings(config)
+    if move is not None:
+        move.start_api_server()
+    is_restored = exists(node_units.UNFINISHED)
+    failures = list(_finish_restore(dialog, target, status)) if is_restored else []
+    if "listen-client-urls" in plan.changed:
+        dialog.say(*_port_lines(config, status))
+    client = None
+    if config.client_tls.uses_cluster_ca and exists(target.files.certificate):
+        client = StoreEndpoint.of(local_endpoint(config), *target.files)
+    if was_node and (retention := list(_retention_lines(plan))):
+        dialog.say(*retention)
+    failures += checks.failures(dialog, config, status, client)
+    if move is not None:
+        failures += move.failures(config)
+    problems = [f"Problem: {each}" for each in failures]
+
+    for_others = [] if has_fetched else list(_fetch_lines(plan, status))
+    next_steps: list[str] = []
+    if not target.has_run and not problems:
+        is_alone = len(status.view.members) == 1
+        is_empty = is_alone and status.view.revision == _EMPTY_REVISION
+        next_steps += [*target.notes(), *target.install_lines(config, is_empty=is_empty)]
+        if is_alone and not is_empty and was_node:
+            next_steps.append(
+                f"For an empty cluster instead, `{as_root('kvshim setup --new-cluster')}` prints"
+                " the steps."
+            )
+    elif host.awaits_microk8s_join:
+        next_steps.append(
+            "Next, MicroK8s must join. A pasted `&& microk8s join` does that only if this ends with"
+            " OK. Otherwise:"
+        )
+        next_steps += printed(refusals.MICROK8S_JOIN)
+    elif target.has_run and not is_restored and move is None:
+        next_steps += target.connect_lines(
+            has_new_certificate=needs_certificate, follows_plan=follows_plan
+        )
+    if is_restored:
+        next_steps += _restored_lines(target, config)
+    to_keep = [] if has_fetched else list(_keep_lines(plan, target, is_move=bool(move)))
+    for lines in filter(None, (to_keep, next_steps, for_others, problems)):
+        dialog.say("", *lines)
+    dialog.say("")
+    expected = [StatusCode.OWN_STORE] * host.awaits_microk8s_join
+    return checks.verdict(
+        dialog, config, expected, has_failed=bool(problems), awaits_others=bool(for_others)
+    )
+
+
+def say_fetched(dialog: Dialog, address: str, plan: SetupPlan, *, dry_run: bool = False) -> None:
+    if changes := plan.shared_changes:
+        verb = "Without --dry-run, this would first fetch" if dry_run else "Fetching"
+        dialog.say(f"{verb} these changes from {address}:", *(f"  {change}" for change in changes))
+
+
+def complete_fetch(dialog: Dialog, plan: SetupPlan) -> None:
+    """Carry out a plan that only fetches, before another one. Raises `KvshimError`."""
+    plan.carry_out(dialog)
+    if plan.changed.keys() & RETENTION_FLAGS:
+        checks.wait_for_data(dialog, plan.config)
+        dialog.say(*_retention_lines(plan))
+
+
+def _needs_certificate(config: Config, target: SetupTarget) -> bool:
+    if not config.client_tls.uses_cluster_ca:
+        return False
+    return certificate.needs_certificate(target.files, config.data_dir)
+
+
+def _voters(status: NodeStatus) -> list[str]:
+    voters = (m for m in status.view.members if m.role == MemberRole.VOTER.value)
+    return [url for member in voters for url in member.peer_urls]
+
+
+def _own_peer_address(status: NodeStatus) -> str:
+    own = (m for m in status.view.members if m.id == status.view.member_id)
+    urls = (parse_url(url) for member in own for url in member.peer_urls)
+    return next((url.address for url in urls if url.tls), "")
+
+
+def _port_lines(config: Config, status: NodeStatus) -> Iterator[str]:
+    if ports := [url.port for url in config.listen_client_urls if url.tls and not url.is_local]:
+        peer_port = _own_peer_address(status).rpartition(":")[2] or PEER_PORT
+        yield (
+            f"Other machines can reach port {ports[0]}, for clients, and port {peer_port}, for"
+            " members. Both require certificates."
+        )
+
+
+def _finish_restore(dialog: Dialog, target: SetupTarget, status: NodeStatus) -> Iterator[str]:
+    """Start K3s once the node serves. After a problem, the next `setup` tries again."""
+    problems: list[str] = []
+    if target.kind is SetupFor.K3S and target.has_run:
+        is_serving = status.health.can_write
+        problems += (
+            node_units.start_k3s(dialog) if is_serving else ["K3s waits for this node to serve"]
+        )
+    if not problems:
+        node_units.UNFINISHED.unlink()
+    yield from problems
+
+
+def _restored_lines(target: SetupTarget, config: Config) -> Iterator[str]:
+    if target.kind is not SetupFor.K3S and target.has_run:
+        yield from target.restart_lines("so that it uses the restored cluster")
+    agents = "K3s on each agent" if target.kind is SetupFor.K3S else "the kubelet on each worker"
+    yield f"Once all servers run, restart {agents}: its caches are newer than the data."
+    if awaited_clusters(config.data_dir):
+        yield (
+            "The pods of a server that has not joined are evicted after about five minutes."
+            f" `{as_root('kvshim add-node')}` prints its join command."
+        )
+
+
+def _retention_lines(plan: SetupPlan) -> Iterator[str]:
+    """Say so if a retention that was just set is not the one in force.
+
+    The longest retention of all members is in force.
+    """
+    config = plan.config
+    if config.backup is None or not plan.changed.keys() & RETENTION_FLAGS:
+        return
+    with suppress(AdminError):
+        node = node_at(config.data_dir).call(BACKUP_SETTINGS, Empty())
+        in_force = dict(zip(RETENTION_FLAGS, (node.keep_ms, node.keep_daily_ms), strict=True))
+        texts = {flag: duration_flag(ms / 1000) for flag, ms in in_force.items()}
+        flags = " ".join(f"--{flag}={text}" for flag, text in texts.items())
+        yield f"The retention in force is {flags}."
+        own = ((plan.settings.get(flag), text) for flag, text in texts.items())
+        if any(wanted and parse_duration(wanted) < parse_duration(text) for wanted, text in own):
+            yield "A shorter one takes effect once every member has fetched it."
+
+
+def _keep_lines(plan: SetupPlan, target: SetupTarget, *, is_move: bool) -> Iterator[str]:
+    backup = plan.config.backup
+    is_news = is_move or "backup-to" in plan.changed or MANAGED_FILES[KEY_FLAG] in plan.files
+    if backup is None or (target.has_run and not is_news):
+        return
+    yield "To restore on new machines, keep these somewhere else:"
+    if BackupUrl(backup.url).folder == SERVICE_BACKUP_DIR:
+        keep = plan.settings.get("backup-keep")
+        points = f"has restore points for {keep}, and " if keep else ""
+        yield f"  - a copy of {backup.url}, which {points}is lost with this machine"
+    else:
+        credentials = "" if BackupUrl(backup.url).folder else ", with its endpoint and credentials"
+        yield f"  - the address {backup.url}{credentials}"
+    if backup.key_file is not None:
+        yield f"  - the backup keys in {backup.key_file}"
+    yield f"  - {target.to_keep}"
+
+
+def _fetch_lines(plan: SetupPlan, status: NodeStatus) -> Iterator[str]:
+    """What the other members need after a change."""
+    changed = plan.changed.keys() - {"data-dir", "initial-cluster-state"}
+    has_secrets = bool(plan.files or plan.credentials)
+    if len(status.view.members) == 1 or not (changed or has_secrets):
+        return
+    address = _own_peer_address(status)
+    if not address or not Pki.of(plan.config.data_dir).exists():
+        yield "Run this command on each other member too, one at a time, with the same files."
+        return
+    if has_secrets or changed & {"setup-for", *FETCHED_FLAGS}:
+        yield "Run this on each other member, one at a time:"
+        distribution = f" --for {plan.config.setup_for.value}" * ("setup-for" in changed)
+        yield f"  {as_root('kvshim setup')}{distribution} --from {address}"
+    if others := sorted(changed - {"setup-for", *FETCHED_FLAGS}):
+        yield f"Other members do not fetch these flags: {', '.join(f'--{n}' for n in others)}."
