@@ -126,7 +126,8 @@ def test_tree_trusts_the_systems_cas_wherever_they_are(place, tmp_path):
 
 
 @on_the_tree
-def test_upgrade_leaves_a_running_node_its_files_and_removes_them_later(tmp_path):
+@pytest.mark.timeout(600)  # each install syncs the whole file system, with all other tests' files
+def test_upgrade_leaves_a_running_node_its_files_and_removes_them_later(tmp_path, small_tree):
     assert install(tmp_path).returncode == 0
     first, program = (tmp_path / "opt/current").resolve(), tmp_path / "bin/kvshim"
     (place := tmp_path / "place").mkdir()
@@ -135,15 +136,15 @@ def test_upgrade_leaves_a_running_node_its_files_and_removes_them_later(tmp_path
     )
     node.start()
     try:
-        for _ in range(2):
-            assert install(tmp_path).returncode == 0
+        for source in (small_tree, TREE):
+            assert install(tmp_path, source).returncode == 0
         assert set(first.parent.iterdir()) == {first, (tmp_path / "opt/current").resolve()}
         said = succeed(program, "backup", "now", "--data-dir", node.directory / "data")
         assert says(said, wording("backup_now.verified"))
         assert Path(f"/proc/{node.pid}/comm").read_text() == "kvshim\n"
     finally:
         node.stop()
-    assert install(tmp_path).returncode == 0
+    assert install(tmp_path, small_tree).returncode == 0
     assert list(first.parent.iterdir()) == [(tmp_path / "opt/current").resolve()]
 
 
