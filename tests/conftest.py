@@ -8,6 +8,7 @@ import pytest
 
 from kvshim.cluster.operator import local_nodes
 from kvshim.config import TransportKind
+from kvshim.machine.facts import unfinished
 from tests.support.datastore import Kind
 from tests.support.interrupts import interrupts_reach_children
 from tests.system.sim.summary import pytest_terminal_summary
@@ -65,3 +66,11 @@ def _patient_rereads() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("raft.reread.WAIT_SECONDS_MAX", 30.0)
         yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _own_procedures(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """A procedure in this process meets neither those of other workers nor this machine's."""
+    folder = tmp_path_factory.mktemp("procedures")
+    for name in ("NOTE", "RESTORE", "LOCK", "OUTPUT"):
+        setattr(unfinished, name, folder / name.lower())

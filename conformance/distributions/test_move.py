@@ -207,7 +207,7 @@ def test_move_outlives_its_terminal_and_admits_no_second_one(k3s):
         until test -e /run/paused; do sleep 0.2; done; kill -KILL $!
     """)
 
-    assert says(run(k3s, f"timeout 20 {MOVE}", code=1), wording("setup.move_is_running"))
+    assert says(run(k3s, f"timeout 20 {MOVE}", code=1), wording("procedure.beside_another"))
 
     k3s.run(
         f"touch /run/go; timeout 200 sh -c 'until test -e {DB}.before-kvshim; do sleep 1; done'"

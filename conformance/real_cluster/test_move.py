@@ -134,7 +134,7 @@ def interrupted_moves(lab):
         if point != RENAMED:  # a power cut may undo that, until it is synced
             assert is_switched == (point in AFTER_COMMIT)
         if is_switched and not lab.notes["cuts power"]:
-            assert says(said, wording("setup.move_unfinished"))
+            assert says(said, wording("procedure.unfinished"))
         if is_switched and not node.succeeds(f"ls {CERTIFICATE[kind]}"):
             time.sleep(10)
             assert node.succeeds("s=$(kvshim status 2>&1) || [[ $s = *'kvshim setup'* ]]")

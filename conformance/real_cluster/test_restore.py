@@ -175,7 +175,7 @@ def interrupt_restore(lab):
         assert not one.path(UNFINISHED).exists()
         interrupt(shell, command, KILL, UNFINISHED)
         shell.interrupt(command, lambda: one.succeeds(f"ls {KEPT}/*.unfinished"), kill(one))
-        with_power_cut(shell, command, "finishes it")
+        with_power_cut(shell, command, "service is running")
     with log_in(lab, one) as shell:
         interrupt(shell, "sudo kvshim setup", CTRL_C, "/var/lib/kvshim/admin.sock")
         assert "add-node" in set_up(lab, shell, "sudo kvshim setup")

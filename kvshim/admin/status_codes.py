@@ -238,6 +238,7 @@ class StatusCode(StrEnum):
     CRASH_LOOP = "crash-loop", CodeRule(_WARNING, traits=(Trait.IMPAIRS,), covers=_UNREACHABLE)
     NOT_ENABLED = "not-enabled", CodeRule(_WARNING)
     OWN_STORE = "own-store", CodeRule(_WARNING)
+    UNFINISHED = "unfinished", CodeRule(_WARNING)
     UNCLEAN_STARTS = "unclean-starts", CodeRule(_WARNING)
     NODE_WAITS = (
         "node-waits",

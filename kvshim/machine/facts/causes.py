@@ -12,7 +12,7 @@ from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError
 from kvshim.config import SetupFor
 from kvshim.config.service_variables import is_service_data_dir, service_setting
-from kvshim.machine.facts import service_state
+from kvshim.machine.facts import service_state, unfinished
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import UsedStore
 
@@ -26,12 +26,19 @@ def with_host_causes(
     setup_for = service_setting("setup-for")
     kinds = (kind for kind in distributions.DISTRIBUTIONS if kind.value == setup_for)
     found = [cause for kind in kinds for cause in _causes(kind, status.view.member_id)]
+    found = [*_unfinished(status.view.member_id), *found]
     found = [cause for cause in found if cause.code not in without]
     if not found:
         return status
     order = list(Severity)
     causes = sorted([*status.health.causes, *found], key=lambda cause: order.index(cause.severity))
     return replace(status, health=replace(status.health, healthy=False, causes=causes))
+
+
+def _unfinished(member_id: int) -> Iterator[Cause]:
+    with suppress(OSError):
+        if warning := unfinished.warning():
+            yield StatusCode.UNFINISHED.cause(warning[0], [warning[1]], member_id)
 
 
 def _causes(kind: SetupFor, member_id: int) -> Iterator[Cause]:

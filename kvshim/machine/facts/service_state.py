@@ -47,13 +47,18 @@ def latest_error(since: float = 0) -> tuple[str, list[Step]]:
 
     Both are empty if the service has become ready since, and if this user may not read the journal.
     """
-    # Without --reverse, some versions take the first lines after --since instead of the last.
-    options = ["--lines=50", "--reverse", f"--since=@{int(since)}", "--output=cat", "--no-pager"]
-    command = ["journalctl", "--unit", UNIT, *options]
-    done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
-    lines = done.stdout.splitlines()[::-1]
+    lines = journal(UNIT, since, lines_max=50)
     starts = [number for number, line in enumerate(lines) if line.startswith("Started kvshim")]
     return last_error(lines[max(starts, default=0) :])
+
+
+def journal(unit: str, since: float, lines_max: int) -> list[str]:
+    """A unit's last messages after this Unix time."""
+    # Without --reverse, some versions take the first lines after --since instead of the last.
+    options = [f"--lines={lines_max}", "--reverse", f"--since=@{int(since)}", "--output=cat"]
+    command = ["journalctl", "--unit", unit, *options, "--no-pager"]
+    done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
+    return done.stdout.splitlines()[::-1]
 
 
 def unit_property(name: str) -> str:

@@ -16,7 +16,7 @@ from kvshim.cluster.membership.duplicate_member import RunRefused, was_refused
 from kvshim.cluster.membership.removal import refuse_removed
 from kvshim.cluster.operator.admin_socket import NoAnswer
 from kvshim.config.service_variables import VARIABLES, is_service_data_dir
-from kvshim.machine.facts import service_state
+from kvshim.machine.facts import service_state, unfinished
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import DistributionSettings
 from kvshim.store.backend.datadir import RAFT_NAME
@@ -33,6 +33,11 @@ def explained(error: NoAnswer, data_dir: Path) -> KvshimError:
     here = own_machine(data_dir)
     if here.pod and here.pod.is_stopped:
         return NoAnswer("the node of this pod is stopped").with_advice([here.start()])
+    with suppress(OSError):  # a move may not have made the service's directory yet
+        if (is_service_data_dir(data_dir) or not exists(data_dir)) and (
+            warning := unfinished.warning()
+        ):
+            return NoAnswer(warning[0]).with_advice([warning[1]])
     if is_service_data_dir(data_dir) and (found := _awaiting_move(data_dir)):
         finish = Step("finish it", "kvshim setup")
         return NoAnswer(f"the move of {found.name} to kvshim is not finished").with_advice([finish])

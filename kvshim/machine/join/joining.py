@@ -18,6 +18,7 @@ from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import service_settings
 from kvshim.machine.facts.state import Host
 from kvshim.machine.services import service_user
+from kvshim.machine.services.guard import Guard
 from kvshim.machine.setup import ordering, refusals
 from kvshim.machine.setup.actions import ACTIONS, SetupAction
 from kvshim.machine.setup.choices import NotMounted, prepare_folder, require_share
@@ -92,7 +93,7 @@ def _refuse_foreign_data(host: Host, token: JoinToken, address: str) -> None:
 
 
 def complete_join(
-    dialog: Dialog, flags: Sequence[str], address: str, joined: Joined | None, *, was_member: bool
+    guard: Guard, flags: Sequence[str], address: str, joined: Joined | None, *, was_member: bool
 ) -> int:
     """Set up a node that has joined through `address`, and return the exit code.
 
@@ -110,5 +111,5 @@ def complete_join(
         # Where no member has such a flag, one that is left from another cluster would decide.
         plan.settings |= {flag: "" for flag in RETENTION_FLAGS if not reply.settings.get(flag)}
     if "setup-for" in plan.saved or (was_member and plan.saved):
-        say_fetched(dialog, address, plan)
-    return complete(dialog, plan, Host.read(plan.config, plan.saved), has_fetched=True)
+        say_fetched(guard, address, plan)
+    return complete(guard, plan, Host.read(plan.config, plan.saved), has_fetched=True)

@@ -1,7 +1,7 @@
 """`kvshim join --replace-cluster`: sets aside this machine's part of that cluster (ADR 0075)."""
 
 from collections.abc import Collection
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from kvshim.config import Config
 from kvshim.machine.dialog import ALMOST_YES, Dialog
 from kvshim.machine.facts.local_node import ask_node
 from kvshim.machine.services import node_units, service
+from kvshim.machine.services.guard import Guard, uninterrupted
 from kvshim.pki.tokens import JoinToken
 from kvshim.recovery.comparison.data_survey import compare_now
 from kvshim.recovery.directory.data_dir_facts import gather
@@ -30,10 +31,8 @@ def is_held(data_dir: Path, cluster_ids: Collection[int]) -> bool:
     return bool(own) and own <= set(cluster_ids)
 
 
-def set_aside(
-    dialog: Dialog, config: Config, token: JoinToken, address: str, *, asks: bool
-) -> None:
-    """Stop the services, and move the data. Raises `KvshimError`; then both are as before."""
+def agree(dialog: Dialog, config: Config, token: JoinToken, address: str, *, asks: bool) -> None:
+    """Check and ask before `set_aside`. Raises `KvshimError`."""
     data_dir, kind = config.data_dir, config.setup_for
     run_cancellable(ask_before_replacing(address, token, 0, calls_before_joining(data_dir)))
     if _node_has_quorum(data_dir):
@@ -44,13 +43,17 @@ def set_aside(
             f" {data_dir / BACKUPS_NAME}, and joins the restored cluster."
         )
         dialog.confirm(repeats=ALMOST_YES)
-    with ExitStack() as undo:
-        node_units.stop(dialog, kind, undo)
-        with closing(service.open_between_starts(dialog, data_dir)) as directory:
-            if _others_have_quorum(directory):
-                raise _has_quorum(config)
-            undo.pop_all()
-            dialog.say(f"The old files are kept in {move_aside(data_dir)}.")
+
+
+def set_aside(guard: Guard, config: Config) -> None:
+    """Stop the services, and move the data, which commits. Raises `KvshimError`."""
+    node_units.stop(guard, config.setup_for)
+    with closing(service.open_between_starts(guard, config.data_dir)) as directory:
+        if _others_have_quorum(directory):
+            raise _has_quorum(config)
+        with uninterrupted():
+            guard.commit()
+            guard.say(f"The old files are kept in {move_aside(config.data_dir)}.")
 
 
 def _node_has_quorum(data_dir: Path) -> bool:

@@ -32,9 +32,11 @@ from kvshim.config.url import ANYWHERE, Scheme, Url, parse_urls
 from kvshim.machine.dialog import Dialog, Said
 from kvshim.machine.facts import service_settings, service_state
 from kvshim.machine.facts.replaced_clusters import REPLACE_CLUSTER
+from kvshim.machine.facts.unfinished import Unfinished
 from kvshim.machine.join import old_cluster
 from kvshim.machine.join.joining import check_before_joining, complete_join, has_been_member
 from kvshim.machine.services import service
+from kvshim.machine.services.guard import guarded, refuse_running_procedure
 from kvshim.pki.files import Pki
 from kvshim.pki.tokens import JoinToken
 from raft.paths import exists
@@ -75,16 +77,47 @@ def join_cluster(
     options = replace(options, flags=tuple(flags) if sets_up else advertising)
     if options.installs:
         service.check(config.data_dir)
+        refuse_running_procedure(dialog)
     token = JoinToken.parse(read_token())
     newcomer = _newcomer(config, find_host)
     if sets_up:
-        moves = old_cluster.is_held(config.data_dir, options.old_clusters)
-        check_before_joining(
-            dialog, config, token, options.address, replaces=moves or options.replaces > 0
-        )
+        return _join_and_set_up(dialog, config, options, token, newcomer)
+    flags, _ = _admitted(dialog, config, options, token, newcomer, sets_up=False)
+    if options.installs:
+        with guarded(dialog) as guard:
+            service.install(guard, flags, config.data_dir)
+        service.warn_of_failing_backups(dialog, flags)
+    return flags, 0
+
+
+def _join_and_set_up(
+    dialog: Dialog, config: Config, options: JoinOptions, token: JoinToken, newcomer: Newcomer
+) -> tuple[Sequence[str], int]:
+    address, replaces = options.address, options.replaces > 0
+    moves = old_cluster.is_held(config.data_dir, options.old_clusters)
+    check_before_joining(dialog, config, token, address, replaces=moves or replaces)
+    if moves:
+        old_cluster.agree(dialog, config, token, address, asks=not options.yes)
+    with guarded(dialog) as guard:
+        guard.begin(Unfinished("the join"))
         if moves:
-            old_cluster.set_aside(dialog, config, token, options.address, asks=not options.yes)
-        was_member = has_been_member(config, token, replaces=bool(options.replaces))
+            old_cluster.set_aside(guard, config)
+        was_member = has_been_member(config, token, replaces=replaces)
+        flags, joined = _admitted(guard, config, options, token, newcomer, sets_up=True)
+        guard.commit()
+        return flags, complete_join(guard, flags, address, joined, was_member=was_member)
+
+
+def _admitted(
+    dialog: Dialog,
+    config: Config,
+    options: JoinOptions,
+    token: JoinToken,
+    newcomer: Newcomer,
+    *,
+    sets_up: bool,
+) -> tuple[list[str], Joined | None]:
+    """Spend the token, unless an earlier run has. Also returns the flags that start the node."""
     try:
         joined = _join(dialog, config, options, token, newcomer, sets_up=sets_up)
     except TokenUnusable as error:
@@ -101,13 +134,7 @@ def join_cluster(
         dialog.say("This node has already joined that cluster.", kind=Said.ASIDE)
     else:
         dialog.say(f"Joined as member {joined.member_id:x}.", kind=Said.ASIDE)
-    flags = _start_flags(options.flags, config, joined) if joined else list(options.flags)
-    if sets_up:
-        return flags, complete_join(dialog, flags, options.address, joined, was_member=was_member)
-    if options.installs:
-        service.install(dialog, flags, config.data_dir)
-        service.warn_of_failing_backups(dialog, flags)
-    return flags, 0
+    return _start_flags(options.flags, config, joined) if joined else list(options.flags), joined
 
 
 def _config(flags: Sequence[str]) -> Config:

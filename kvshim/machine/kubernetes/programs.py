@@ -1,12 +1,12 @@
 """Runs the programs of a distribution, and the commands of a step."""
 
-import os
 import subprocess
 from collections.abc import Sequence
 from typing import Final
 
 from kvshim.base.text import shell
 from kvshim.machine.kubernetes.steps import MigrationError
+from kvshim.machine.root_shell import PUBLIC_UMASK, root_environment
 
 _CALL_SECONDS_MAX: Final = 60.0
 _STEP_SECONDS_MAX: Final = 600.0
@@ -17,15 +17,14 @@ def run_program(
     *command: str, seconds: float = _CALL_SECONDS_MAX
 ) -> subprocess.CompletedProcess[str]:
     """Raises `MigrationError` if it cannot run, or does not finish."""
-    # sudo's PATH may lack the directories that distributions install into.
-    path = f"{os.environ.get('PATH', os.defpath)}:/usr/local/bin:/snap/bin"
     try:
         return subprocess.run(
             command,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             errors="replace",
-            env=os.environ | {"PATH": path},
+            env=root_environment(),
+            umask=PUBLIC_UMASK,
             timeout=seconds,
             check=False,
         )

@@ -36,7 +36,6 @@ from raft.paths import is_dir
 
 READY_SECONDS_MAX: Final = 300.0
 _POLL_SECONDS: Final = 1.0
-_LOG_LINES: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,10 +92,6 @@ class Move:
                     f"{found.name} was not ready after {READY_SECONDS_MAX / 60:g} minutes"
                 )
             time.sleep(_POLL_SECONDS)
-
-    def log(self) -> list[str]:
-        shown = run_program("journalctl", "-u", self.found.unit, f"-n{_LOG_LINES}", "--no-pager")
-        return shown.stdout.splitlines()
 
     def finish(self, progress: Progress) -> Iterator[tuple[str, CheckLine]]:
         """Run `migrate check`, and retire the old store if that allows it. Yields the failures."""

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.text import format_size, table
-from kvshim.machine.services import service, systemd
+from kvshim.machine.services import systemd
 
 if TYPE_CHECKING:  # the library loads grpc, which help and completion do not need
     from kvshim.machine.kubernetes.steps import Distribution, MigrationProcedure, MigrationStep
@@ -24,7 +24,6 @@ def plan_lines(found: Distribution, plan: MigrationPlan) -> list[str]:
 def save_plan(found: Distribution, lines: Iterable[str]) -> None:
     """It cannot be printed again once the move has begun. Raises `KvshimError`."""
     with os_errors_as(KvshimError, f"cannot write {found.plan_file}"):
-        service.make_parent(found.plan_file)
         systemd.write(found.plan_file, "".join(f"{line}\n" for line in lines))
 
 

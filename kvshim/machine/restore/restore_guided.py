@@ -28,10 +28,11 @@ from kvshim.machine.backups.store_credentials import (
     lend,
 )
 from kvshim.machine.dialog import ALMOST_YES, Dialog
-from kvshim.machine.facts import service_settings, service_state
+from kvshim.machine.facts import service_settings, service_state, unfinished
 from kvshim.machine.facts.permissions import as_root
 from kvshim.machine.facts.replaced_clusters import awaited_clusters, note_in
 from kvshim.machine.facts.state import STATE_FLAG, Host, HostState
+from kvshim.machine.facts.unfinished import Unfinished
 from kvshim.machine.restore.restore_choice import Choice, say_plan, say_restored
 from kvshim.machine.restore.restore_flags import (
     NodeFlags,
@@ -48,7 +49,8 @@ from kvshim.machine.restore.restore_questions import (
     check_new_destination,
 )
 from kvshim.machine.restore.restore_steps import by_hand_lines, new_cluster_lines, rejoin_lines
-from kvshim.machine.services import node_units, service
+from kvshim.machine.services import node_units, service, systemd
+from kvshim.machine.services.guard import Guard, guarded, refuse_running_procedure, uninterrupted
 from kvshim.machine.setup import refusals
 from kvshim.machine.setup.options import SetupOptions
 from kvshim.machine.setup.procedure import set_up
@@ -133,6 +135,7 @@ def run(dialog: Dialog, request: GuidedRestore, credentials: StoreCredentials) -
     lend(credentials)
     data_dir = service_data_dir()
     service.check(data_dir)
+    refuse_running_procedure(dialog)
     if not _is_possible():
         raise CommandUsageError(
             "`kvshim setup` has not made this node: stop it, and pass"
@@ -152,6 +155,9 @@ def _restore_node(
     data_dir, kind = node.config.data_dir, node.config.setup_for
     if not (source := request.source or service_setting("backup-to")):
         raise CommandUsageError("this node makes no backups: pass the ones to restore in --from")
+    if (backup := node.config.backup) and backup.url != service_setting("backup-to"):
+        check_new_destination(dialog, backup.url, credentials)
+        _require_key_choice(node, "", replace(request.choice, key_files=()))
     peers = _recorded_peers(data_dir)
     _preview(dialog, source, request.choice, data_dir, has_peers=bool(peers))
     _refuse_running(request, node, peers)
@@ -163,12 +169,13 @@ def _restore_node(
         way_back = f"; on each machine that you have stopped, run `{start}`" if peers else ""
         dialog.confirm("restore", f"nothing was changed{way_back}", repeats=ALMOST_YES)
     dialog.say("If this is interrupted, repeat it with:", f"  {as_root(request.command)}")
-    request = replace(request, address=request.address or _given_address(node))
-    with ExitStack() as undo:
-        node_units.stop(dialog, kind, undo)
-        node, made = _replace(dialog, request, source, node, peers, undo=undo)
-    dialog.say(f"If the rest is interrupted, `{as_root('kvshim setup')}` finishes it.")
-    return _set_up(dialog, node, made, credentials)
+    with guarded(dialog) as guard:
+        guard.begin(Unfinished("the restore", request.command))
+        request = replace(request, address=request.address or _given_address(node))
+        node_units.stop(guard, kind)
+        node, made = _replace(guard, request, source, node, peers)
+        guard.commit(unfinished.AFTER_SWAP)
+        return _set_up(guard, node, made, credentials)
 
 
 def _preview(
@@ -249,20 +256,25 @@ def _restore_on_bare_machine(
         dialog.confirm("restore", repeats=ALMOST_YES)
     repeated = replace(request, source=source).command
     dialog.say("If this is interrupted, repeat it with:", f"  {as_root(repeated)}")
-    service.make_parent(node.config.data_dir)
-    lend(of_source)
-    node, made = _replace(
-        dialog, replace(request, choice=choice), source, node, (), undo=ExitStack()
-    )
-    lend(of_destination)
-    if not node.by_setup:
-        dialog.say(*by_hand_lines(node, made, starts=False, is_newest=choice.is_newest))
-        return 0
-    is_unencrypted = not node.texts.get(KEY_FLAG) and (
-        destination == source or request.is_confirmed
-    )
-    node_units.mark_unfinished()
-    return _set_up(dialog, node, made, of_destination, no_encryption=is_unencrypted)
+    with ExitStack() as stack:
+        guard = stack.enter_context(guarded(dialog))
+        guard.begin(Unfinished("the restore", repeated))
+        systemd.make_parent(node.config.data_dir)
+        lend(of_source)
+        node, made = _replace(guard, replace(request, choice=choice), source, node, ())
+        lend(of_destination)
+        if not node.by_setup:
+            guard.finish()
+            guard.say(*by_hand_lines(node, made, starts=False, is_newest=choice.is_newest))
+            return 0
+        node_units.mark_unfinished(guard)
+        guard.commit()
+        if request.is_confirmed:
+            dialog = guard
+        else:  # no Kubernetes was stopped, and the questions of `setup` depend on the backup
+            stack.close()
+        is_plain = not node.texts.get(KEY_FLAG) and (destination == source or request.is_confirmed)
+        return _set_up(dialog, node, made, of_destination, no_encryption=is_plain)
 
 
 def _require_key_choice(node: NodeFlags, source: str, choice: Choice) -> None:
@@ -278,30 +290,32 @@ def _require_key_choice(node: NodeFlags, source: str, choice: Choice) -> None:
 
 
 def _replace(
-    dialog: Dialog,
+    guard: Guard,
     request: GuidedRestore,
     source: str,
     node: NodeFlags,
     peers: Sequence[Peer],
-    *,
-    undo: ExitStack,
 ) -> tuple[NodeFlags, RestoredMember]:
-    """Returns the complete flags too. From the swap on, nothing is undone."""
+    """Returns the complete flags too. The swap, at the end of `replacing`, commits."""
     data_dir, choice = node.config.data_dir, request.choice
     new, backups = new_member(node, request.address), RestoreSource(source, choice.point.cluster)
     has_data = service_settings.holds_data(data_dir)
-    with replacing(data_dir, dialog.say, backups, allows_running=request.allows_running) as path:
+    with (
+        ExitStack() as swap,
+        replacing(data_dir, guard.say, backups, allows_running=request.allows_running) as path,
+    ):
         plan = run_cancellable(
-            choice.plan(dialog, source)
+            choice.plan(guard, source)
         )  # the stopped node has sent its last changes
-        made = make_member(dialog, plan, path, new)
-        node = with_old_flags(dialog, node, made.old, made.address, starts=False)
+        made = make_member(guard, plan, path, new)
+        node = with_old_flags(guard, node, made.old, made.address, starts=False)
         if not (has_data and _is_node_of_setup()):  # only the backup knows the members
             peers = list(map(Peer.of, made.old.members))
         _refuse_running(request, node, peers)
-        say_restored(dialog, plan, choice, made.rebuilt, replaces=has_data)
-        undo.pop_all()
-    dialog.say(*new_cluster_lines(made, is_rehearsal=False))
+        say_restored(guard, plan, choice, made.rebuilt, replaces=has_data)
+        swap.enter_context(uninterrupted())
+        guard.commit()
+    guard.say(*new_cluster_lines(made, is_rehearsal=False))
     return node, made
 
 
@@ -316,10 +330,12 @@ def _set_up(
     options = SetupOptions(
         service_settings.settings_in(node.arguments()), no_encryption=no_encryption
     )
-    code = set_up(dialog, options, credentials)
-    saved = NodeFlags.of(service_settings.with_service_settings([]), as_service=True)
-    dialog.say(*rejoin_lines(saved, made))
-    return code
+    try:
+        return set_up(dialog, options, credentials)
+    finally:  # the other machines are stopped, whatever has failed here
+        if service_setting(STATE_FLAG):
+            node = NodeFlags.of(service_settings.with_service_settings([]), as_service=True)
+        dialog.say(*rejoin_lines(node, made))
 
 
 def _refuse_other_store(node: NodeFlags) -> None:

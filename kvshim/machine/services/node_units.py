@@ -2,27 +2,29 @@
 
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
-from pathlib import Path
+from functools import partial
 from typing import Final
 
 from kvshim.base.errors import os_errors_as
 from kvshim.base.text import shell
 from kvshim.config import SetupFor
-from kvshim.machine.dialog import Dialog
-from kvshim.machine.facts.service_state import systemctl
+from kvshim.machine.dialog import Dialog, Said
+from kvshim.machine.facts import unfinished
+from kvshim.machine.facts.service_state import journal, systemctl
 from kvshim.machine.facts.unit_state import unit_state
-from kvshim.machine.services import service, systemd
+from kvshim.machine.services import systemd
+from kvshim.machine.services.guard import Guard
 from kvshim.machine.services.systemd import ServiceError
 from raft.paths import exists
 
-UNFINISHED: Final = Path("/etc/kvshim/restore.unfinished")
-"""Exists from the stop until `setup` or a join has started K3s again, as far as it does that."""
-
-K3S_SECONDS_MAX: Final = 180.0
+K3S_SECONDS_MAX: Final = 300.0
 """Its unit has no limit, and a small machine needs a minute."""
 
+_FAILED_STARTS_MAX: Final = 3
+"""K3s exits after an error that passes too, and systemd starts it again."""
+
 _POLL_SECONDS: Final = 0.5
+_LOG_LINES: Final = 10
 
 
 def names(kind: SetupFor) -> str:
@@ -39,44 +41,56 @@ def start_command(kind: SetupFor) -> str:
     return shell("systemctl", "enable", "--now", *reversed(_units(kind)))
 
 
-def stop(dialog: Dialog, kind: SetupFor, undo: ExitStack) -> None:
+def stop(guard: Guard, kind: SetupFor) -> None:
     """Also disable the units, or a reboot would start them on the old data.
 
-    `undo` gets the calls that put them back. Raises `ServiceError`.
+    Raises `ServiceError`.
     """
-    dialog.say(f"Stopping {names(kind)}.")
-    if not exists(UNFINISHED):
-        mark_unfinished()
-        undo.callback(UNFINISHED.unlink)
+    guard.say_stopping(names(kind))
+    mark_unfinished(guard)
+    guard.on_undo(partial(guard.say, f"Undid the stop of {names(kind)}.", kind=Said.ASIDE))
     for unit in _units(kind):
         if systemctl("cat", unit).returncode:
             continue
         if not unit_state(unit).is_stopped:
-            undo.callback(systemctl, "start", "--no-block", unit)
+            guard.on_undo(partial(systemd.control, "start", "--no-block", unit))
         if _file_state(unit) == "enabled":
-            undo.callback(systemctl, "enable", unit)
-        if (done := systemctl("disable", "--now", unit)).returncode:
-            raise ServiceError(f"cannot stop {unit}: {' '.join(done.stderr.split())}")
+            guard.on_undo(partial(systemd.control, "enable", unit))
+        systemd.control("disable", "--now", unit)
 
 
-def mark_unfinished() -> None:
-    """Raises `ServiceError`."""
-    with os_errors_as(ServiceError, f"cannot write {UNFINISHED}"):
-        service.make_parent(UNFINISHED)
-        systemd.write(UNFINISHED, "")
+def mark_unfinished(guard: Guard) -> None:
+    """Let the next `setup` or join start K3s. Raises `ServiceError`."""
+    if not exists(unfinished.RESTORE):
+        guard.on_undo(partial(systemd.remove, unfinished.RESTORE))
+        with os_errors_as(ServiceError, f"cannot write {unfinished.RESTORE}"):
+            systemd.write(unfinished.RESTORE, "")
 
 
 def start_k3s(dialog: Dialog) -> Iterator[str]:
     """Enable and start it, and wait until it is ready. Yields the problem, if there is one."""
+    began = time.time()
+    systemctl("reset-failed", "k3s")  # or systemd counts the restarts from before the stop
     if (done := systemctl("enable", "--now", "--no-block", "k3s")).returncode:
         yield f"cannot start K3s: {' '.join(done.stderr.split())}"
         return
     dialog.say("Starting K3s.")
     deadline = time.monotonic() + K3S_SECONDS_MAX
-    while (k3s := unit_state("k3s")).has_job and not k3s.restarts and time.monotonic() < deadline:
+    while not (k3s := unit_state("k3s")).is_active:
+        has_given_up = k3s.is_stopped and not k3s.has_job
+        if has_given_up or k3s.restarts >= _FAILED_STARTS_MAX or k3s.read_at > deadline:
+            say_cause(dialog, "K3s", "k3s", began)
+            yield "K3s has not become ready; `journalctl -u k3s` has its whole log"
+            return
         time.sleep(_POLL_SECONDS)
-    if not k3s.is_active:
-        yield "K3s has not become ready: see `journalctl -u k3s`"
+
+
+def say_cause(dialog: Dialog, name: str, unit: str, since: float) -> None:
+    """Show a unit's last fatal error after this Unix time, or else the end of its log."""
+    lines = journal(unit, since, lines_max=1000)
+    fatal = [line for line in lines if "level=fatal" in line]
+    if shown := fatal[-1:] or lines[-_LOG_LINES:]:
+        dialog.say(f"The log of {name} says:", *(f"  {line}" for line in shown), kind=Said.DATA)
 
 
 def _units(kind: SetupFor) -> list[str]:

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from enum import Enum, auto
 from pathlib import Path
 from typing import Final
@@ -38,7 +39,9 @@ from kvshim.machine.dialog import Dialog, Said
 from kvshim.machine.facts import service_settings, service_state
 from kvshim.machine.facts.local_node import node_at
 from kvshim.machine.facts.verdict import BACKUP_ADVICE
+from kvshim.machine.root_shell import PUBLIC_UMASK, root_environment
 from kvshim.machine.services import systemd
+from kvshim.machine.services.guard import Guard, guarded, refuse_running_procedure, uninterrupted
 from kvshim.machine.services.service_protections import refuse_new_drops
 from kvshim.machine.services.service_urls import share_url_files, unusable_url_files
 from kvshim.machine.services.systemd import ServiceError, quoted
@@ -59,7 +62,6 @@ _SYSTEM_FOLDERS: Final = (
     *("/usr", "/usr/local", "/var", "/var/lib", "/var/log"),
 )
 
-PUBLIC_UMASK: Final = 0o022
 
 START_SECONDS: Final = 15.0
 """After this long, ask the node whether it is waiting for other members, which may take forever."""
@@ -89,13 +91,15 @@ def install_service(dialog: Dialog, arguments: Sequence[str]) -> None:
         raise UsageError("pass --help or --version without install-service")
     data_dir = loaded.config.data_dir
     check(data_dir)
+    refuse_running_procedure(dialog)
     if failures := unusable_url_files(parse_arguments(arguments).settings.texts):
         raise ServiceError("; ".join(failures))
     has_file = parse_arguments(flags).settings.given("config-file")
     allowed = refuse_new_drops([*arguments, *flags] if has_file else flags)
     if not service_settings.holds_data(data_dir) and not has_file and "name" not in loaded.given:
         flags.append(f"--name={platform.node() or loaded.config.name}")
-    install(dialog, flags, data_dir, allowed)
+    with guarded(dialog) as guard:
+        install(guard, flags, data_dir, allowed)
     warn_of_failing_backups(dialog, flags)
 
 
@@ -135,6 +139,11 @@ def check(data_dir: Path) -> None:
                 f"the service cannot access {path}: install kvshim system-wide, for example in"
                 " /opt/kvshim"
             )
+    if not (_has_user() or shutil.which("useradd", path=root_environment()["PATH"])):
+        raise ServiceError(
+            f"useradd is not installed, so nothing was changed: create the system user {USER}, with"
+            " a group of that name"
+        )
     _check_data_dir(data_dir.absolute())
 
 
@@ -176,13 +185,6 @@ def _check_data_dir(data_dir: Path) -> None:
         )
 
 
-def make_parent(data_dir: Path) -> None:
-    """Create the folders above a data directory, so that the service's user can enter them."""
-    mask = os.umask(PUBLIC_UMASK)
-    data_dir.parent.mkdir(parents=True, exist_ok=True)
-    os.umask(mask)
-
-
 def _check_links(data_dir: Path) -> None:
     require_mounted(data_dir)
     if is_hidden(target := _target_of(data_dir)):
@@ -206,7 +208,7 @@ def open_between_starts(dialog: Dialog, data_dir: Path) -> DataDir:
 
     Stopping the service would harm a healthy member, if this is the wrong machine.
     """
-    make_parent(data_dir)
+    systemd.make_parent(data_dir)
     deadline = None
     while True:
         try:
@@ -221,7 +223,7 @@ def open_between_starts(dialog: Dialog, data_dir: Path) -> DataDir:
 
 
 def install(
-    dialog: Dialog,
+    guard: Guard,
     flags: Sequence[str],
     data_dir: Path,
     credentials: Mapping[str, str] | None = None,
@@ -234,34 +236,34 @@ def install(
     texts = service_settings.settings_in(flags)
     os.umask(PUBLIC_UMASK)  # unit files are readable by all users
     make_user()
-    user = _user_for(dialog, texts)
+    user = _user_for(guard, texts)
     drop_in = _drop_in_sections(data_dir.absolute(), user, texts.get("backup-to", ""))
     before = systemd.ServiceState.now()
     try:
-        texts |= share_url_files(dialog, texts, USER, _service_may_read)
+        texts |= share_url_files(guard, texts, USER, _service_may_read)
         _make_local_backup_folder(texts.get("backup-to", ""), user)
         systemd.stop()
         systemd.write_unit()
         systemd.write(systemd.DROP_IN, "".join(drop_in))
         _save_settings(texts, credentials)
-        make_parent(data_dir)
+        systemd.make_parent(data_dir)
         systemd.chown_data(data_dir, user, parse_strings(texts.get("log-outputs", "")))
         systemd.start()
-        outcome = _wait_for_start(dialog, data_dir)
-    except (ServiceError, OSError) as error:
-        before.restore(data_dir)
+        outcome = _wait_for_start(guard, data_dir)
+    except BaseException as error:
+        with uninterrupted():
+            before.restore(data_dir)
+        if not isinstance(error, (ServiceError, OSError)):
+            raise
         if isinstance(error, OSError):
             error = ServiceError(f"cannot write {error.filename}: {error.strerror}")
         raise ServiceError(f"{error}; the previous service configuration was restored") from None
-    except BaseException:  # a signal
-        before.restore(data_dir)
-        raise
     if (note := read_member(data_dir)) and note.wait.kind:
         _raise_wait(data_dir)
     has_data = outcome is _Start.READY or _belongs_to_cluster(data_dir)
     # From now on an empty directory means that its disk is not mounted.
     if has_data and (file := texts.get("config-file")):
-        _advise_existing(dialog, file)
+        _advise_existing(guard, file)
     elif has_data:
         state = ClusterState(texts.get("initial-cluster-state", "new"))
         _save_settings({"initial-cluster-state": state.without_founding.value})
@@ -271,22 +273,22 @@ def install(
     )
     match outcome:
         case _Start.READY:
-            dialog.say(f"The kvshim service is running; its settings are in {VARIABLES}.")
+            guard.say(f"The kvshim service is running; its settings are in {VARIABLES}.")
         case _Start.WAITS_FOR_MEMBERS:
-            dialog.say("The kvshim service is waiting for other members: kvshim status lists them.")
+            guard.say("The kvshim service is waiting for other members: kvshim status lists them.")
             if not has_data:
-                dialog.say(f"It has no data yet; {again}.")
+                guard.say(f"It has no data yet; {again}.")
         case _Start.UNFINISHED:
             raise ServiceError(
                 f"the service is installed, but still starting after {START_SECONDS_MAX:g} seconds:"
                 f" see journalctl -u kvshim{'' if has_data else f', and {again}'}"
             )
     for failure in unusable_url_files(texts):  # as on a joining node, which inherits the flags
-        dialog.say(
+        guard.say(
             f"Warning: {failure}; correct that, then run kvshim install-service", kind=Said.ASIDE
         )
     if _lacks_backups(flags, data_dir):
-        dialog.say(BACKUP_ADVICE)
+        guard.say(BACKUP_ADVICE)
 
 
 def _raise_wait(data_dir: Path) -> None:
@@ -376,16 +378,22 @@ def _target_of(path: Path) -> Path:
     return Path(os.path.realpath(path))
 
 
+def _has_user() -> bool:
+    with suppress(KeyError):
+        return bool(pwd.getpwnam(USER))
+    return False
+
+
 def make_user() -> None:
     """Create the service's user if it is missing."""
-    try:
-        pwd.getpwnam(USER)
-    except KeyError:
+    if not _has_user():
         command = ["useradd", "--system", "--user-group", "--no-create-home"]
         command += ["--home-dir", str(SERVICE_DATA_DIR), "--shell", "/usr/sbin/nologin", USER]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            command, env=root_environment(), capture_output=True, text=True, check=False
+        )
         if done.returncode:
-            raise ServiceError(f"cannot create the user {USER}: {done.stderr.strip()}") from None
+            raise ServiceError(f"cannot create the user {USER}: {done.stderr.strip()}")
 
 
 def _user_for(dialog: Dialog, texts: Mapping[str, str]) -> str:

@@ -15,6 +15,7 @@ from kvshim.backup.destination.access import SHARED_UID
 from kvshim.config.managed_files import MANAGED_DIR
 from kvshim.machine.facts import service_state
 from kvshim.machine.facts.state import forbids_new_cluster
+from kvshim.machine.root_shell import PUBLIC_UMASK, root_environment
 from kvshim.machine.services import service
 
 _NOBODY: Final = 65534
@@ -98,7 +99,8 @@ def _run(uid: int, *command: str | Path) -> bool:
             user=uid,
             group=groups[0],
             extra_groups=groups,
-            umask=service.PUBLIC_UMASK,
+            env=root_environment(),
+            umask=PUBLIC_UMASK,
             capture_output=True,
             check=False,
         ).returncode

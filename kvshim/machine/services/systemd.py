@@ -13,10 +13,11 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import KvshimError
-from kvshim.base.files import write_atomically
+from kvshim.base.files import sync, write_atomically
 from kvshim.base.launch import UNIT
 from kvshim.config.service_variables import VARIABLES
 from kvshim.machine.facts import service_state
+from kvshim.machine.root_shell import PUBLIC_UMASK
 from kvshim.store.backend.own_files import chown_own
 from raft.paths import exists
 
@@ -114,9 +115,23 @@ def quoted(path: Path) -> str:
 
 def write(path: Path, text: str, mode: int = 0o644) -> None:
     """Replace a system file. Other users cannot read it until it has its mode."""
-    path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+    make_parent(path)
     write_atomically(path, text.encode(errors="surrogateescape"))
     path.chmod(mode)
+
+
+def remove(path: Path) -> None:
+    """Delete a system file, so that a power cut does not bring it back."""
+    if exists(path):
+        path.unlink()
+        sync(path.parent)
+
+
+def make_parent(path: Path) -> None:
+    """Create the folders above a path, so that all users can enter them."""
+    mask = os.umask(PUBLIC_UMASK)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    os.umask(mask)
 
 
 def chown_data(data_dir: Path, user: str, logs: Sequence[str] = ()) -> None:
@@ -139,11 +154,16 @@ def stop() -> None:
 
 def start() -> None:
     """Enable the service, and start it without waiting. Raises `ServiceError`."""
-    for step in (("daemon-reload",), ("enable", "--quiet", UNIT), ("start", "--no-block", UNIT)):
-        done = service_state.systemctl(*step)
-        if done.returncode:
-            reason = " ".join(done.stderr.split())
-            raise ServiceError(f"systemctl {' '.join(step)} failed: {reason}")
+    control("daemon-reload")
+    control("enable", "--quiet", UNIT)
+    control("start", "--no-block", UNIT)
+
+
+def control(*arguments: str) -> None:
+    """Run systemctl. Raises `ServiceError`."""
+    if (done := service_state.systemctl(*arguments)).returncode:
+        reason = " ".join(done.stderr.split())
+        raise ServiceError(f"systemctl {' '.join(arguments)} failed: {reason}")
 
 
 def wait_until_ready(seconds: float) -> bool:

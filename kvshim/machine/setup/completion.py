@@ -19,12 +19,14 @@ from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.config.url import parse_url
 from kvshim.config.values import parse_duration
 from kvshim.machine.dialog import Dialog
+from kvshim.machine.facts import unfinished
 from kvshim.machine.facts.local_node import node_at
 from kvshim.machine.facts.permissions import as_root
 from kvshim.machine.facts.replaced_clusters import awaited_clusters
 from kvshim.machine.facts.state import Host, HostState
 from kvshim.machine.kubernetes.sources import StoreEndpoint
-from kvshim.machine.services import after_stop, node_units
+from kvshim.machine.services import after_stop, node_units, systemd
+from kvshim.machine.services.guard import Guard, guarded
 from kvshim.machine.setup import certificate, checks, refusals
 from kvshim.machine.setup.moving import SetupMove
 from kvshim.machine.setup.plan import SetupPlan
@@ -53,33 +55,38 @@ def described(plan: SetupPlan, host: Host) -> Iterator[str]:
 
 
 def complete(
-    dialog: Dialog, plan: SetupPlan, host: Host, *, has_fetched: bool, move: SetupMove | None = None
+    guard: Guard, plan: SetupPlan, host: Host, *, has_fetched: bool, move: SetupMove | None = None
 ) -> int:
     """Carry out the plan, and return the exit code. Raises `KvshimError`."""
     config, target, was_node = plan.config, SetupTarget(host), host.state is HostState.NODE
     needs_certificate = _needs_certificate(config, target)
     follows_plan = move is None and target.has_run and host.kubernetes.awaits_certificate
-    plan.carry_out(dialog)
+    plan.carry_out(guard)
+    if move is None:
+        guard.commit()
     after_stop.install(config.setup_for)
-    status = checks.wait_for_data(dialog, config)
+    status = checks.wait_for_data(guard, config)
     if needs_certificate:
         certificate.issue(target.files, config.data_dir, _voters(status))
-        dialog.say(f"Issued the API server's certificate in {target.files.certificate.parent}.")
+        guard.say(f"Issued the API server's certificate in {target.files.certificate.parent}.")
     target.write_settings(config)
     if move is not None:
-        move.start_api_server()
-    is_restored = exists(node_units.UNFINISHED)
-    failures = list(_finish_restore(dialog, target, status)) if is_restored else []
+        move.start_api_server(guard)
+    is_restored = exists(unfinished.RESTORE)
+    failures = list(_finish_restore(guard, target, status)) if is_restored else []
+    if move is None:
+        guard.finish()
     if "listen-client-urls" in plan.changed:
-        dialog.say(*_port_lines(config, status))
+        guard.say(*_port_lines(config, status))
     client = None
     if config.client_tls.uses_cluster_ca and exists(target.files.certificate):
         client = StoreEndpoint.of(local_endpoint(config), *target.files)
     if was_node and (retention := list(_retention_lines(plan))):
-        dialog.say(*retention)
-    failures += checks.failures(dialog, config, status, client)
+        guard.say(*retention)
+    failures += checks.failures(guard, config, status, client)
     if move is not None:
-        failures += move.failures(config)
+        failures += move.failures(guard, config)
+        guard.finish()
     problems = [f"Problem: {each}" for each in failures]
 
     for_others = [] if has_fetched else list(_fetch_lines(plan, status))
@@ -107,11 +114,11 @@ def complete(
         next_steps += _restored_lines(target, config)
     to_keep = [] if has_fetched else list(_keep_lines(plan, target, is_move=bool(move)))
     for lines in filter(None, (to_keep, next_steps, for_others, problems)):
-        dialog.say("", *lines)
-    dialog.say("")
-    expected = [StatusCode.OWN_STORE] * host.awaits_microk8s_join
+        guard.say("", *lines)
+    guard.say("")
+    expected = [StatusCode.UNFINISHED, *[StatusCode.OWN_STORE] * host.awaits_microk8s_join]
     return checks.verdict(
-        dialog, config, expected, has_failed=bool(problems), awaits_others=bool(for_others)
+        guard, config, expected, has_failed=bool(problems), awaits_others=bool(for_others)
     )
 
 
@@ -123,7 +130,8 @@ def say_fetched(dialog: Dialog, address: str, plan: SetupPlan, *, dry_run: bool 
 
 def complete_fetch(dialog: Dialog, plan: SetupPlan) -> None:
     """Carry out a plan that only fetches, before another one. Raises `KvshimError`."""
-    plan.carry_out(dialog)
+    with guarded(dialog) as guard:
+        plan.carry_out(guard)
     if plan.changed.keys() & RETENTION_FLAGS:
         checks.wait_for_data(dialog, plan.config)
         dialog.say(*_retention_lines(plan))
@@ -164,7 +172,7 @@ def _finish_restore(dialog: Dialog, target: SetupTarget, status: NodeStatus) -> 
             node_units.start_k3s(dialog) if is_serving else ["K3s waits for this node to serve"]
         )
     if not problems:
-        node_units.UNFINISHED.unlink()
+        systemd.remove(unfinished.RESTORE)
     yield from problems
 
 

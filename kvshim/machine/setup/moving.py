@@ -1,15 +1,10 @@
 """`kvshim setup` on a single server that has its own store: asks, and reports (ADR 0076)."""
 
-import fcntl
-import io
-import signal
-import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
+from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Any, Final, TextIO
+from functools import partial
 
 from kvshim.base.advice import Step, printed
 from kvshim.base.errors import CommandUsageError, KvshimError
@@ -24,21 +19,19 @@ from kvshim.machine.migration import preflight
 from kvshim.machine.migration.move import Move
 from kvshim.machine.migration.plan_text import save_plan, way_back_lines, wrapped
 from kvshim.machine.migration.way_back import way_back
+from kvshim.machine.services.guard import Guard
+from kvshim.machine.services.node_units import say_cause
 from kvshim.machine.setup import refusals
 from kvshim.machine.setup.fetching import peer_addresses
 from kvshim.machine.setup.plan import SetupPlan
 from kvshim.machine.setup.target import local_endpoint
 from kvshim.store.backend.member_file import Began
-from raft.paths import exists
-
-_LOCK: Final = Path("/run/kvshim-move.lock")
 
 
 @dataclass(slots=True)
 class SetupMove:
     """A move that this command begins or finishes. Every method raises `KvshimError`."""
 
-    dialog: Dialog
     move: Move
     procedure: MigrationProcedure | None
     """None if an earlier run has committed."""
@@ -62,10 +55,10 @@ class SetupMove:
         dialog.say(*_preview(move, procedure, trial))
         if asks:
             dialog.confirm("move the cluster to kvshim")
-        return cls(dialog, move, procedure, may_be_written=False)
+        return cls(move, procedure, may_be_written=False)
 
     @classmethod
-    def unfinished(cls, dialog: Dialog, host: Host) -> SetupMove | None:
+    def unfinished(cls, host: Host) -> SetupMove | None:
         """The move of an interrupted run. A printed plan disables the API server instead."""
         if host.began is not Began.IMPORTED or not host.uses_kvshim:
             return None
@@ -74,43 +67,46 @@ class SetupMove:
             is_alone = not peer_addresses(host.data_dir)[1]
             if move and is_alone and _is_enabled(move) and move.found.leftover():
                 is_new = host.state is HostState.UNSERVED and host.is_switched_to_import
-                return cls(dialog, move, None, may_be_written=not is_new)
+                return cls(move, None, may_be_written=not is_new)
         return None
 
-    @contextmanager
-    def switched(self) -> Iterator[None]:
-        """Commit, for a block that sets the node up. After its error, go back if that is safe."""
-        if self.procedure is not None:
-            self._switch(self.procedure)
-        try:
-            if self.procedure is None:
-                self._continue()
-            yield
-        except KvshimError as error:
-            raise self._give_up(error) from None
-        except BaseException:  # a signal
-            self.dialog.say(*self._unfinished_lines(), kind=Said.ASIDE)
-            raise
+    def switch(self, guard: Guard) -> None:
+        """Switch the distribution to an import, which `setup` then serves.
 
-    def start_api_server(self) -> None:
+        The guard is not committed: until a key is written, the move goes back after an error.
+        """
+        move, found = self.move, self.move.found
+        if (procedure := self.procedure) is None:
+            guard.on_undo(partial(self._give_up, guard))
+            guard.say(f"Finishing the move of {found.name} to kvshim.")
+            if found.awaits_certificate:
+                with guard.bars() as bars:
+                    move.require_whole_import(bars)
+            return
+        steps = way_back(found, procedure, move.data_dir)
+        save_plan(found, way_back_lines(found, procedure, steps, servers=1))
+        guard.say_stopping(f"{found.name}, and importing its data")
+        self.stopped_at = time.monotonic()
+        guard.on_undo(partial(self._give_up, guard))
+        with guard.bars() as bars:
+            move.switch(procedure, bars)
+
+    def start_api_server(self, dialog: Dialog) -> None:
+        found, began = self.move.found, time.time()
         self.may_be_written = True
-        self.dialog.say(f"Starting {self.move.found.name}.")
+        dialog.say(f"Starting {found.name}.")
         self.move.resume()
         try:
             self.move.wait_until_ready()
         except KvshimError:
-            self.dialog.say(
-                f"The log of {self.move.found.name} ends with:", *self.move.log(), kind=Said.DATA
-            )
+            say_cause(dialog, found.name, found.unit, began)
             raise
         if self.stopped_at:
-            self.dialog.say(
-                f"The API was down for {time.monotonic() - self.stopped_at:.0f} seconds."
-            )
+            dialog.say(f"The API was down for {time.monotonic() - self.stopped_at:.0f} seconds.")
 
-    def failures(self, config: Config) -> Iterator[str]:
+    def failures(self, dialog: Dialog, config: Config) -> Iterator[str]:
         """Run `migrate check`, and set the old store aside. Says what has worked."""
-        with self.dialog.bars() as bars:
+        with dialog.bars() as bars:
             failed = dict(self.move.finish(bars))
         if config.backup is None:
             failed.pop("backups", None)
@@ -119,54 +115,32 @@ class SetupMove:
             yield f"{line.text} `{commands}`" if commands else line.text
         found = self.move.now()
         if not failed:
-            self.dialog.say(f"{found.name} now uses kvshim, and `kvshim migrate check` has passed.")
+            dialog.say(f"{found.name} now uses kvshim, and `kvshim migrate check` has passed.")
         if found.leftover() is None:
-            self.dialog.say(
-                f"The old store is set aside. The way back to it is in {found.plan_file}."
-            )
+            dialog.say(f"The old store is set aside. The way back to it is in {found.plan_file}.")
 
-    def _switch(self, procedure: MigrationProcedure) -> None:
+    def _give_up(self, guard: Guard) -> None:
         move, found = self.move, self.move.found
-        steps = way_back(found, procedure, move.data_dir)
-        save_plan(found, way_back_lines(found, procedure, steps, servers=1))
-        self.dialog.say(f"Stopping {found.name}, and importing its data.")
-        self.stopped_at = time.monotonic()
-        try:
-            with self.dialog.bars() as bars:
-                move.switch(procedure, bars)
-        except BaseException:
-            if move.is_switched():
-                self.dialog.say(*self._unfinished_lines(), kind=Said.ASIDE)
-            else:
-                move.resume()
-                self.dialog.say(
-                    f"{found.name} is starting on {procedure.store} again.", kind=Said.ASIDE
-                )
-            raise
-
-    def _continue(self) -> None:
-        self.dialog.say(f"Finishing the move of {self.move.found.name} to kvshim.")
-        if self.move.found.awaits_certificate:
-            with self.dialog.bars() as bars:
-                self.move.require_whole_import(bars)
-
-    def _unfinished_lines(self) -> list[str]:
-        name = self.move.found.name
-        return [f"The move is not finished, and {name} may be down: repeat this command."]
-
-    def _give_up(self, error: KvshimError) -> KvshimError:
-        move, found = self.move, self.move.found
+        if self.procedure is not None and not move.is_switched():
+            move.resume()
+            guard.finish()
+            guard.say(f"{found.name} is starting on {self.procedure.store} again.", kind=Said.ASIDE)
+            return
+        if guard.is_interrupted:
+            guard.commit()
+            return
         if not self.may_be_written or move.is_unwritten():
             move.pause()  # so that the proof still holds afterwards
             if move.is_unwritten() or (not self.may_be_written and move.now().awaits_certificate):
                 move.go_back()
-                self.dialog.say(
+                guard.say(
                     f"{found.name} wrote nothing to kvshim, and is starting on its old store."
                 )
-                return error
+                guard.finish()
+                return
+        guard.commit()
         move.resume()
         back = [
-            Step("repeat this command", condition="if you have fixed that"),
             Step(f"follow {found.page}#the-way-back", condition="if you want to go back"),
             Step(
                 "take the saved way back",
@@ -175,50 +149,9 @@ class SetupMove:
                 loses="all changes since the move",
             ),
         ]
-        self.dialog.say(
+        guard.say(
             f"{found.name} stays on kvshim, which may have its latest writes.", *printed(back)
         )
-        return error
-
-
-def refuse_running_move() -> None:
-    """Raise `KvshimError` if another process is moving this machine in."""
-    if exists(_LOCK):
-        with _locked():
-            pass
-
-
-@contextmanager
-def unattended() -> Iterator[None]:
-    """Outlive the terminal, or a dropped connection would leave the API down."""
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # child processes inherit this
-    with _locked(), redirect_stdout(_lossy(sys.stdout)), redirect_stderr(_lossy(sys.stderr)):
-        yield
-
-
-@contextmanager
-def _locked() -> Iterator[None]:
-    with _LOCK.open("w") as file:
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise KvshimError(
-                "another `kvshim setup` is still moving the cluster: wait for it, and repeat this"
-                " command"
-            ) from None
-        yield
-
-
-class _LossyFile(io.FileIO):
-    def write(self, data: Any, /) -> int:  # noqa: ANN401
-        with suppress(OSError):
-            return super().write(data)
-        return len(data)
-
-
-def _lossy(stream: TextIO) -> TextIO:
-    file = io.BufferedWriter(_LossyFile(stream.fileno(), "w", closefd=False))
-    return io.TextIOWrapper(file, stream.encoding, stream.errors)
 
 
 def _move_of(host: Host) -> Move | None:

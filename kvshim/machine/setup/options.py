@@ -5,6 +5,7 @@ from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 
 from kvshim.base.errors import CommandUsageError
+from kvshim.base.text import shell
 from kvshim.config.managed_files import FETCHED_FLAGS
 
 
@@ -41,3 +42,17 @@ class SetupOptions:
         """Does it choose anything that members fetch from each other?"""
         switches = self.no_backups or self.no_encryption or self.new_key or self.new_cluster
         return bool(switches or self.credentials_file or self.given.keys() & FETCHED_FLAGS)
+
+    def command(self, *more: str) -> str:
+        """Repeats this one after an interruption, by when a new cluster may have begun."""
+        switches = {
+            "--overwrite": self.overwrite,
+            "--no-backups": self.no_backups,
+            "--no-encryption": self.no_encryption,
+            "--new-key": self.new_key,
+        }
+        file = self.credentials_file and self.credentials_file.absolute()
+        values = {"from": self.member, "credentials-file": file}
+        flags = {**{name: value for name, value in values.items() if value}, **self.given}
+        words = [*filter(switches.get, switches), *(f"--{n}={text}" for n, text in flags.items())]
+        return shell("kvshim", "setup", *more, *words)

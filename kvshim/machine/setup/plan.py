@@ -25,7 +25,9 @@ from kvshim.config.settings_version import VERSION_FILE, SettingsVersion
 from kvshim.config.values import parse_duration
 from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import service_settings, service_state
+from kvshim.machine.root_shell import PUBLIC_UMASK
 from kvshim.machine.services import service, service_user, systemd
+from kvshim.machine.services.guard import Guard
 from raft.paths import exists
 
 
@@ -133,17 +135,16 @@ class SetupPlan:
         Before a long step, so that a repeated command uses the key that the user has saved.
         """
         if (text := self.files.get(path := MANAGED_FILES[KEY_FLAG])) is not None:
-            service.make_parent(path)
             _write_secret(path, text)
 
-    def carry_out(self, dialog: Dialog) -> None:
+    def carry_out(self, guard: Guard) -> None:
         """Write the files, and start the service, or restart it if it would miss a change.
 
         Raises `KvshimError`.
         """
         needs_start, config, uid = self._needs_start, self.config, self.uid
         service_user.take_uid(uid)
-        os.umask(service.PUBLIC_UMASK)  # the service must be able to enter their directory
+        os.umask(PUBLIC_UMASK)  # the service must be able to enter their directory
         # An own version comes first and a fetched one last, so that after an interruption this
         # member never seems to lack its own change, or to have another's.
         for path, text in sorted(self.files.items(), key=lambda file: file[0] != VERSION_FILE):
@@ -155,11 +156,11 @@ class SetupPlan:
         if self.new_folder:
             service_user.make_folder(self.new_folder, uid)  # or the first backup names the cure
         if needs_start:
-            service.install(dialog, self.flags, config.data_dir, self.credentials | self.variables)
+            service.install(guard, self.flags, config.data_dir, self.credentials | self.variables)
         if self.fetched_version is not None and self.fetched_version != SettingsVersion.read():
             _write_secret(VERSION_FILE, self.fetched_version.text)
             _give_to_service(VERSION_FILE)
-        self._say_what_stays(dialog)
+        self._say_what_stays(guard)
 
     def _say_what_stays(self, dialog: Dialog) -> None:
         was_local = is_service_backup_dir(self.saved.get("backup-to", ""))

@@ -13,10 +13,12 @@ from kvshim.config.flag_tables import names_with
 from kvshim.config.managed_files import KEY_FLAG, RETENTION_FLAGS
 from kvshim.machine.backups.store_credentials import StoreCredentials, lend
 from kvshim.machine.dialog import Dialog
-from kvshim.machine.facts import service_settings
+from kvshim.machine.facts import service_settings, unfinished
 from kvshim.machine.facts.state import STATE_FLAG, Host, HostState
+from kvshim.machine.facts.unfinished import Unfinished
 from kvshim.machine.migration.move import flags_for_import, own_clusters
 from kvshim.machine.services import service
+from kvshim.machine.services.guard import guarded, refuse_running_procedure
 from kvshim.machine.setup import ordering, refusals
 from kvshim.machine.setup.actions import ACTIONS, SetupAction
 from kvshim.machine.setup.choices import (
@@ -26,7 +28,7 @@ from kvshim.machine.setup.choices import (
     holds_backups,
 )
 from kvshim.machine.setup.completion import complete, complete_fetch, described, say_fetched
-from kvshim.machine.setup.moving import SetupMove, refuse_running_move, unattended
+from kvshim.machine.setup.moving import SetupMove
 from kvshim.machine.setup.options import SetupOptions
 from kvshim.machine.setup.plan import SetupPlan
 from kvshim.machine.setup.target import detected
@@ -41,7 +43,7 @@ def set_up(dialog: Dialog, options: SetupOptions, credentials: StoreCredentials)
     member, dry_run = options.member, options.dry_run
     lend(credentials)
     plan = _plan(options.given)
-    refuse_running_move()
+    refuse_running_procedure(dialog)
     host = Host.read(plan.config, plan.saved)
     may_move = (options.moves or dry_run or dialog.can_ask) and not (options.new_cluster or member)
     action = _action(
@@ -76,13 +78,15 @@ def set_up(dialog: Dialog, options: SetupOptions, credentials: StoreCredentials)
             "Without --dry-run, this would write:" if files else "Nothing would change.", *files
         )
         return 0
-    if move is None:
-        return complete(dialog, plan, host, has_fetched=bool(member))
-    plan.save_key()
-    with unattended(), move.switched():
-        return complete(
-            dialog, plan, Host.read(plan.config, plan.saved), has_fetched=False, move=move
-        )
+    with guarded(dialog) as guard:
+        if move is not None:
+            plan.save_key()
+            guard.begin(Unfinished("the move to kvshim", options.command("--move")))
+            move.switch(guard)
+            host = Host.read(plan.config, plan.saved)
+        elif unfinished.noted() is None:  # that of an earlier procedure says more
+            guard.begin(Unfinished("the setup", options.command()))
+        return complete(guard, plan, host, has_fetched=bool(member), move=move)
 
 
 def _compare_with_others(
@@ -120,7 +124,7 @@ def _move(
     if host.is_switched_to_import and host.state is HostState.UNSERVED:
         plan.settings = flags_for_import(host.data_dir) | plan.settings
     is_by_setup = host.is_switched_to_import or "setup-for" in plan.saved
-    return SetupMove.unfinished(dialog, host) if is_by_setup else None
+    return SetupMove.unfinished(host) if is_by_setup else None
 
 
 def _refuse_other_backups(url: str, host: Host) -> None:

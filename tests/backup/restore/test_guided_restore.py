@@ -15,6 +15,7 @@ import threading
 from contextlib import suppress
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -29,7 +30,7 @@ from kvshim.cli.data import backup, restore
 from kvshim.cli.terminal import TERMINAL
 from kvshim.cluster.joining.joiner import JoinRefused
 from kvshim.config import service_variables
-from kvshim.machine.facts import service_settings, service_state, unit_state
+from kvshim.machine.facts import service_settings, service_state, unfinished, unit_state
 from kvshim.machine.facts.replaced_clusters import replacing_options
 from kvshim.machine.join import old_cluster
 from kvshim.machine.join import procedure as join_procedure
@@ -103,7 +104,8 @@ class Machine:
         for module in (node_units, unit_state, service_state):
             patch.setattr(module, "systemctl", self._systemctl)
         patch.setattr(distributions, "ROOT", root)
-        patch.setattr(node_units, "UNFINISHED", root / "unfinished")
+        patch.setattr(unfinished, "RESTORE", root / "restore.unfinished")
+        patch.setattr(unfinished, "NOTE", root / "unfinished")
         patch.setattr(second_writer, "WATCH_SECONDS", 0)
         patch.setattr(service_state, "has_systemd", lambda: True)
         patch.setattr(service, "check", lambda _: None)
@@ -141,7 +143,7 @@ class Machine:
     def assert_unchanged(self):
         assert self.units == RUNNING
         assert read_member(self.data_dir).cluster_id == CLUSTER
-        assert not node_units.UNFINISHED.exists()
+        assert unfinished.noted() is None
 
     def _answer(self, question):
         self.questions.append(question)
@@ -207,12 +209,29 @@ def test_node_shows_the_loss_asks_once_and_prints_the_joins(machine):
     assert "GitOps" in output
     assert commands(output, "kvshim restore") == [["kvshim", "restore", "--at", BEFORE_MISTAKE]]
     assert machine.units == {"k3s": set(), "kvshim": set()}
-    assert node_units.UNFINISHED.exists()
+    assert unfinished.RESTORE.exists()
     assert read_member(machine.data_dir).began is Began.RESTORED
     (kept,) = machine.data_dir.glob("backups/*")
     assert read_member(kept).cluster_id == CLUSTER
     assert f"--backup-to={machine.backups}" in machine.set_up_with
     assert [line[3] for line in commands(output, "kvshim join")] == ["--replace-cluster=c1"] * 2
+
+
+def test_error_of_setup_still_prints_the_joins_and_says_how_to_finish(machine, monkeypatch, capsys):
+    machine.become_node(stopped_member())
+    monkeypatch.setattr(restore_guided, "set_up", Mock(side_effect=KvshimError("failed")))
+    with pytest.raises(KvshimError, match="failed"):
+        machine.restore("--in-place")
+    said = capsys.readouterr()
+    assert len(commands(said.out, "kvshim join")) == 2
+    assert "`kvshim setup`" in said.err
+
+
+def test_new_destination_of_a_node_is_checked_before_the_stop(machine):
+    machine.become_node()
+    with pytest.raises(NotMounted):
+        machine.restore("--in-place", "--", "--backup-to=/mnt/nas/none")
+    machine.assert_unchanged()
 
 
 def test_answer_no_changes_nothing_and_says_how_to_start_the_others(machine):
@@ -463,7 +482,7 @@ def test_join_changes_nothing_until_a_voter_has_accepted_the_token(machine):
     machine.become_node()
     config = service_settings.config_of(service_settings.with_service_settings([]))
     with pytest.raises(KvshimError):
-        old_cluster.set_aside(
+        old_cluster.agree(
             TERMINAL, config, JoinToken(bytes(16), "0" * 64), "127.0.0.1:1", asks=False
         )
     machine.assert_unchanged()

@@ -17,6 +17,7 @@ from kvshim.machine.kubernetes.detection import find_distribution
 from kvshim.machine.migration import move as moves
 from kvshim.machine.migration import way_back
 from kvshim.machine.migration.move import Move
+from kvshim.machine.services.guard import guarded
 from kvshim.machine.setup.moving import SetupMove
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
 from kvshim.serving.transport.client.grpcio_client import EtcdSource, SourceError
@@ -95,8 +96,9 @@ class Server:
     @contextmanager
     def moving(self, meanwhile=lambda: None):
         """The block stands for the rest of `setup`."""
-        setup = SetupMove(TERMINAL, self.move, self.procedure, may_be_written=False)
-        with instant_watch(meanwhile), setup.switched():
+        setup = SetupMove(self.move, self.procedure, may_be_written=False)
+        with instant_watch(meanwhile), guarded(TERMINAL) as guard:
+            setup.switch(guard)
             yield setup
 
     def fail_after_commit(self, meanwhile):

@@ -18,6 +18,7 @@ for device in null:1:3 zero:1:5 full:1:7 random:1:8 urandom:1:9 tty:5:0 console:
 done
 for path in "${@:2}"; do mount --mkdir --bind -o ro "$path" ".$path"; done
 mount --mkdir --bind "$folder/units" run/units
+mount --bind "$folder/units" etc/systemd/system # below /run, units would be enabled-runtime
 
 mount -t proc proc proc
 mount --bind -o ro proc/sys proc/sys
@@ -37,5 +38,5 @@ cd /
 umount -l /run/host-root
 mount --make-rshared /
 exec setpriv --bounding-set=-sys_resource,-sys_nice,-sys_time,-sys_module,-sys_rawio,-sys_boot,-syslog \
-  env -i container=other SYSTEMD_UNIT_PATH=/run/units SYSTEMD_GENERATOR_PATH=/run/none \
+  env -i container=other SYSTEMD_UNIT_PATH=/etc/systemd/system SYSTEMD_GENERATOR_PATH=/run/none \
   /lib/systemd/systemd --unit=sysinit.target

@@ -1,6 +1,7 @@
 """A container with a real systemd, which knows only the units that a test gives it."""
 
 import os
+import re
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
@@ -36,20 +37,51 @@ cp -a /etc/passwd /etc/group /etc/nsswitch.conf /etc/login.defs /etc/ld.so.cache
 mount --bind /run/etc /etc; mount --bind /run/units /etc/systemd/system
 printf '[Service]\\nStandardOutput=append:/run/units/log\\n' >/run/units/{UNIT}.d/log.conf
 """
+JOURNAL = {
+    "systemd-journald.socket": """
+        [Unit]
+        DefaultDependencies=no
+        [Socket]
+        ListenDatagram=/run/systemd/journal/socket
+        ListenStream=/run/systemd/journal/stdout
+        SocketMode=0666
+        PassCredentials=yes
+    """,
+    "systemd-journald.service": """
+        [Unit]
+        DefaultDependencies=no
+        Requires=systemd-journald.socket
+        [Service]
+        Type=notify
+        ExecStart=/lib/systemd/systemd-journald
+        StandardOutput=null
+    """,
+}
+
+WITH_JOURNAL = f"""
+rm /run/units/{UNIT}.d/log.conf; printf '%032d\\n' 1 >/etc/machine-id
+systemctl daemon-reload; systemctl start systemd-journald; systemctl daemon-reexec
+"""
 
 
 class Container:
     def __init__(self, units: Path, pid: str) -> None:
-        self.units, self._pid = units, pid
+        self.units = units
+        self.enter = ("nsenter", "--all", f"--target={pid}")
 
     def run(self, script: str) -> str:
-        return succeed("nsenter", "--all", f"--target={self._pid}", "sh", "-ec", script).strip()
+        return succeed(*self.enter, "sh", "-ec", script).strip()
 
     def paste(self, command: str) -> str:
         """Run a printed command on a terminal."""
         path = os.pathsep.join((str(KVSHIM.parent), str(ETCDCTL.parent), os.environ["PATH"]))
-        enter = ("nsenter", "--all", f"--target={self._pid}")
-        return paste(command, prefix=enter, env={"PATH": path}).stdout
+        return paste(command, prefix=self.enter, env={"PATH": path}).stdout
+
+    def prepare_for_install(self) -> None:
+        """Give it a journal, and an /etc in which the service can be installed."""
+        for name, unit in JOURNAL.items():
+            (self.units / name).write_text(re.sub(r"(?m)^ +", "", unit))
+        self.run(OWN_ETC + WITH_JOURNAL)
 
     def show(self, name: str, unit: str = UNIT) -> str:
         return self.run(f"systemctl show --value --property={name} {unit}")

@@ -10,13 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.base.launch import UNIT
 from kvshim.machine.services import service
 from tests.support.datastore import ETCDCTL
 from tests.support.program import KVSHIM
 from tests.support.terminal import command_in, steps_in
 from tests.support.waiting import wait_until
-from tests.system.deploy.systemd_container import OWN_ETC, VISIBLE, booted
+from tests.system.deploy.systemd_container import VISIBLE, booted
 
 pytestmark = [
     pytest.mark.nightly(part="packages"),
@@ -30,30 +29,6 @@ pytestmark = [
 
 SCREENS = Path(__file__).with_name("screens")
 DATA, BACKUPS = "/var/lib/kvshim", "/var/nas/kvshim"
-JOURNAL = {
-    "systemd-journald.socket": """
-        [Unit]
-        DefaultDependencies=no
-        [Socket]
-        ListenDatagram=/run/systemd/journal/socket
-        ListenStream=/run/systemd/journal/stdout
-        SocketMode=0666
-        PassCredentials=yes
-    """,
-    "systemd-journald.service": """
-        [Unit]
-        DefaultDependencies=no
-        Requires=systemd-journald.socket
-        [Service]
-        Type=notify
-        ExecStart=/lib/systemd/systemd-journald
-        StandardOutput=null
-    """,
-}
-WITH_JOURNAL = f"""
-rm /run/units/{UNIT}.d/log.conf; printf '%032d\\n' 1 >/etc/machine-id
-systemctl daemon-reload; systemctl start systemd-journald; systemctl daemon-reexec
-"""
 VARYING = {
     r"(?m)^[0-9a-f]{13,16} +": "ID                ",
     r"\b[0-9a-f]{13,16}\b": "ID",
@@ -124,9 +99,8 @@ class Operator:
 @pytest.fixture
 def operator(tmp_path, request):
     with booted(tmp_path) as container:
-        for name, unit in JOURNAL.items():
-            (container.units / name).write_text(re.sub(r"(?m)^ +", "", unit))
-        container.run(f"{OWN_ETC}{WITH_JOURNAL}mkdir -p {BACKUPS}")
+        container.prepare_for_install()
+        container.run(f"mkdir -p {BACKUPS}")
         yield Operator(container, request.config.getoption("--rewrite-golden"))
 
 
