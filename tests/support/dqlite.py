@@ -65,7 +65,7 @@ def keys_in(database: Path) -> Keys:
     with KineDatabase.open(database) as kine:
         return {
             r.key: (hashlib.sha256(r.value).hexdigest(), r.create_revision, r.mod_revision, r.lease)
-            for r in kine.rows()
+            for r in kine.rows(kine.checked_keys())
         }
 
 

@@ -122,7 +122,8 @@ def run(arguments: Sequence[str]) -> int:
 @click.option(
     "--skip-hash-check",
     is_flag=True,
-    help="Accept a file without a checksum, such as the db file of an etcd data directory.",
+    help="Accept a file without a checksum, such as the db file of an etcd data directory."
+    " For kine's file, skip the full check, which `kvshim migrate plan` has made.",
 )
 @click.option(
     "--bump-revision",

@@ -133,9 +133,9 @@ def _load_snapshot(path: Path, name: Path, importer: Importer) -> None:
 def _check_kine_file(path: Path, importer: Importer) -> None:
     def later_write() -> str:
         with KineDatabase.open(path) as kine:
-            if kine.revision == importer.store.revision:
+            if kine.revision() == importer.store.revision:
                 return ""
-            return find_write(kine_versions(kine.rows()), importer.store)
+            return find_write(kine_versions(kine.rows(kine.indexed_keys())), importer.store)
 
     if has_damaged_wal(path):
         importer.warn(

@@ -4,13 +4,14 @@ Blocking; the calling thread is the store's only user.
 """
 
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.text import printable
 from kvshim.base.types import KeyValue, LeaseID, Revision
 from kvshim.node.importing.options import ImportChecks, ImportOptions, ImportReport
-from kvshim.store.backend.kine import KineDatabase, KineRow
+from kvshim.store.backend.kine import KineDatabase, KineRow, damage_message
 from kvshim.store.bbolt.reader import BboltFile
 from kvshim.store.exchange.etcd_dir import unconfirmed_revision
 from kvshim.store.exchange.load import IMPORTED_REVISION, load_etcd_file, load_present, summary
@@ -35,6 +36,7 @@ KINE_LIMITS: Final = (
     " and leases restart with their full TTL."
 )
 _COMPARED: Final = "Keys, values and leases match a second read of the source."
+_KEYS_SHOWN: Final = 10
 
 
 class Importer:
@@ -46,6 +48,7 @@ class Importer:
         self.notes: list[str] = []
         self.warnings: list[str] = []
         self.has_source_revisions = True
+        self.damage = ""
         self._read_at = time.monotonic()
 
     def warn(self, warning: str) -> None:
@@ -71,8 +74,18 @@ class Importer:
     def load_kine(self, path: Path, note: str) -> None:
         self.notes.append(note)
         with KineDatabase.open(path) as kine:
-            self.load_keys(kine_versions(kine.rows()), kine.revision, kine.keys)
-            self.compare_keys(kine_versions(kine.rows()), kine.keys)
+            with self.options.progress("Checking the file"):
+                keys = kine.indexed_keys() if self.options.skip_hash_check else kine.checked_keys()
+            if not keys.is_certain:
+                self.warn(damage_message(path, f"{keys.damage}; {_doubt(keys.doubtful)}"))
+            elif keys.damage:
+                self.damage = (
+                    f"{path} is damaged ({keys.damage}), but its table and an index agree on every"
+                    " current key."
+                )
+                self.notes.append(self.damage)
+            self.load_keys(kine_versions(kine.rows(keys)), keys.revision, len(keys.ids))
+            self.compare_keys(kine_versions(kine.rows(keys)), len(keys.ids))
 
     def load_keys(self, versions: Iterable[KeyValue], revision: int, total: int) -> None:
         self._read_at = time.monotonic()
@@ -122,8 +135,15 @@ class Importer:
                 batch.meta_put(IMPORTED_REVISION, b"%d" % found.revision)
             if bump:
                 skip_revisions(batch, bump)
-        notes = tuple(dict.fromkeys(self.notes))
-        return ImportReport(found, bump, notes, tuple(self.warnings), self.has_source_revisions)
+        notes, warnings = tuple(dict.fromkeys(self.notes)), tuple(self.warnings)
+        return ImportReport(found, bump, notes, warnings, self.has_source_revisions, self.damage)
+
+
+def _doubt(keys: Sequence[bytes]) -> str:
+    names = [printable(key.decode(errors="backslashreplace")) for key in keys[:_KEYS_SHOWN]]
+    more = f" and {len(keys) - len(names)} more" if len(keys) > len(names) else ""
+    examples = f", such as {', '.join(names)}{more}" if names else ""
+    return f"keys may be missing, outdated or wrong{examples}"
 
 
 def kine_versions(rows: Iterable[KineRow]) -> Iterator[KeyValue]:

@@ -32,6 +32,7 @@ class ImportOptions:
     bump_revision: int | None = None
     """None derives the amount from the clock."""
     skip_hash_check: bool = False
+    """For kine's file, this skips the full check."""
     accept_lost_entries: bool = False
     progress: Progress = no_progress
     used_revision: int = 0
@@ -62,3 +63,5 @@ class ImportReport:
     """Why writes may be missing, each without a final period."""
     has_source_revisions: bool
     """False if the source has no revisions, so that the keys were numbered from 1."""
+    damage: str = ""
+    """One of the notes, if the source has damage that has cost no key."""

@@ -16,7 +16,7 @@ from kvshim.cli.data import import_data
 from kvshim.cli.main import main
 from kvshim.store.backend import raw_pages
 from kvshim.store.backend.files import FRAME_HEADER_BYTES, WAL_HEADER_BYTES, wal_of
-from kvshim.store.backend.kine import COUNT_PRESENT, PRESENT_ROWS, KineDatabase, KineRow
+from kvshim.store.backend.kine import NEWEST_IDS, PRESENT_ROW, KineDatabase, KineKeys, KineRow
 from kvshim.store.backend.raw_pages import has_damaged_wal
 from tests.store.exchange.support import run_without_root
 from tests.support.importing import ACCEPT, ImportOutcome, instant_watch, try_import
@@ -66,7 +66,7 @@ def run(source: Path, target: Path) -> int:
 def test_kine_values_are_not_sorted(state: Path) -> None:
     """Sorting them would take as much room in /var/tmp."""
     with opened(state) as db:
-        for statement in (PRESENT_ROWS, COUNT_PRESENT):
+        for statement in (PRESENT_ROW.replace("?", "1"), NEWEST_IDS.format("")):
             plan = db.execute(f"EXPLAIN QUERY PLAN {statement}").fetchall()
             assert not any("TEMP B-TREE" in detail for *_, detail in plan)
 
@@ -76,7 +76,8 @@ def test_kine_state_of_compaction_is_not_a_key(state: Path) -> None:
         db.execute("UPDATE kine SET name = 'compact_rev_key' WHERE id = 1")
         db.execute("UPDATE kine SET name = 'compact_rev_key_apiserver' WHERE id = 2")
     with KineDatabase.open(state) as kine:
-        assert [row.mod_revision for row in kine.rows()] == list(range(3, KEYS + 1))
+        rows = kine.rows(kine.checked_keys())
+        assert [row.mod_revision for row in rows] == list(range(3, KEYS + 1))
 
 
 def test_kine_file_copied_during_writes_is_refused(state: Path, tmp_path: Path) -> None:
@@ -102,8 +103,8 @@ def test_kine_file_that_is_written_during_the_import_is_refused(
         db.execute("PRAGMA journal_mode = DELETE")
     rows = KineDatabase.rows
 
-    def written(self: KineDatabase) -> Iterator[KineRow]:
-        found = rows(self)
+    def written(self: KineDatabase, keys: KineKeys) -> Iterator[KineRow]:
+        found = rows(self, keys)
         yield next(found)
         with opened(state) as db:
             db.execute("DELETE FROM kine WHERE id > 100")
