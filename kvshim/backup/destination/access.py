@@ -49,7 +49,7 @@ def naming_cure(folder: Path, data_dir: Path) -> Iterator[None]:
 def _cure(folder: Path, path: Path, data_dir: Path) -> list[Step]:
     """`path` is the file that was denied, or the last directory on the way to it."""
     uid, about = os.geteuid(), path.stat()
-    if uid not in (0, about.st_uid) and _mount_of(path).kind in _WITHOUT_OWNERS:
+    if uid not in (0, about.st_uid) and mount_of(path).kind in _WITHOUT_OWNERS:
         return owner_steps(folder, uid)
     if not path.is_relative_to(folder):
         is_closed = path in folder.parents and not about.st_mode & stat.S_IXOTH
@@ -73,12 +73,12 @@ def _own_entries(folder: Path) -> list[str]:
 
 def lacks_owner(folder: Path) -> bool:
     """Is its owner root, or only a mount option? Then no member depends on that owner."""
-    return not folder.stat().st_uid or _mount_of(folder).kind in _WITHOUT_OWNERS
+    return not folder.stat().st_uid or mount_of(folder).kind in _WITHOUT_OWNERS
 
 
 def owner_steps(folder: Path, uid: int) -> list[Step]:
     """How to give a folder, and root's backups in it, to a uid on its kind of file system."""
-    mount = _mount_of(folder)
+    mount = mount_of(folder)
     remount = f"set the option uid={uid} for {mount.point}, as in /etc/fstab, and mount it again"
     if "ro" in mount.options and not os.geteuid():  # the service's sandbox has such mounts too
         return [Step(f"mount {mount.point} without the option ro")]
@@ -98,7 +98,8 @@ def owner_steps(folder: Path, uid: int) -> list[Step]:
     return [Step(text, command), *[otherwise] * mount.kind.startswith("fuse")]
 
 
-def _mount_of(folder: Path) -> Mount:
+def mount_of(folder: Path) -> Mount:
+    """The mount that holds a path, or would hold it."""
     found = Mount(0, 0, Path("/"), "", "", ())
     with suppress(OSError):  # only Linux tells
         place = folder.resolve()

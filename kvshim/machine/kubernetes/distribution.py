@@ -37,7 +37,10 @@ class UsedStore(Enum):
     OWN = auto()
     """It has run without an external etcd: on SQLite, Dqlite, its own etcd or a database."""
     ELSEWHERE = auto()
-    """Its settings name an etcd on other machines, or a database that it has not used yet."""
+    """Its settings name an etcd on other machines, or a database that it has not used yet.
+
+    Or it may have run with data that cannot be found.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +56,15 @@ class ExternalEtcd:
     @property
     def is_on_this_machine(self) -> bool:
         return any(map(_is_own_url, self.urls.split(",")))
+
+
+@dataclass(frozen=True, slots=True)
+class SignOfUse:
+    """A trace of a cluster whose data cannot be found."""
+
+    finding: str
+    cure: Step
+    """What to do about the trace, other than moving the cluster by hand."""
 
 
 class DistributionSettings:
@@ -76,6 +88,8 @@ class DistributionSettings:
 
     files: Sequence[Path]
     """The files that the settings were read from."""
+    folder: Path
+    """That of its data, which `reset` deletes."""
     prefix: str
     kubectl: Sequence[str]
     kubeconfig: Path
@@ -125,7 +139,11 @@ class DistributionSettings:
             return UsedStore.KVSHIM if self.etcd.is_on_this_machine else UsedStore.ELSEWHERE
         if self.has_store_files or self.has_run:
             return UsedStore.OWN
-        return UsedStore.ELSEWHERE if self.names_database else UsedStore.NONE
+        return UsedStore.ELSEWHERE if self.names_database or self.sign_of_use() else UsedStore.NONE
+
+    def sign_of_use(self) -> SignOfUse | None:
+        """Why it may not be fresh, although its folder has no cluster."""
+        return None
 
 
 def key_prefix(setting: str) -> str:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import quote, urlencode, urlsplit
 
@@ -14,6 +14,8 @@ from kvshim.node.importing.files import import_files
 from kvshim.node.importing.options import ImportOptions, ImportReport
 from kvshim.node.importing.postgres import import_postgres
 from kvshim.serving.transport.client.grpcio_client import EtcdSource, SourceError
+from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.kine import KineDatabase, is_sqlite
 from kvshim.store.backend.paged_reader import PagedReader, store_in
 
 
@@ -22,16 +24,27 @@ class StoreFiles:
     """kine's SQLite file, or a member's directory."""
 
     path: Path
+    is_checked: bool = False
+    """The trial has made the full check of kine's file, so the import need not."""
 
     def __str__(self) -> str:
         return str(self.path)
 
     def load(self, data_dir: Path, options: ImportOptions) -> ImportReport:
+        if self.is_checked:
+            options = replace(options, skip_hash_check=True)
         return import_files([self.path], data_dir, options)
+
+    def size_bytes(self) -> int:
+        """An estimate of what an import writes; 0 if there is none. Raises `KvshimError`."""
+        if not is_sqlite(self.path):
+            return 0
+        with KineDatabase.open(self.path.resolve()) as kine:
+            return kine.present_bytes()
 
     def commands(self, command: Sequence[str]) -> list[str]:
         """Complete an import command, which is given line by line."""
-        return [_continued(*command, shell(self.path))]
+        return [_continued(*command, shell(*["--skip-hash-check"] * self.is_checked, self.path))]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +66,10 @@ class StoreEndpoint:
 
     def load(self, data_dir: Path, options: ImportOptions) -> ImportReport:
         return import_endpoint(self.url, self.credentials, data_dir, options)
+
+    def size_bytes(self) -> int:
+        with EtcdSource.connected(self.url, self.credentials) as server:
+            return server.size_bytes()
 
     def commands(self, command: Sequence[str]) -> list[str]:
         return [_continued(*command, shell("--from-endpoint", self.url), *self.tls_flags())]
@@ -106,9 +123,19 @@ class StoreDatabase:
         return f"the database that {self.origin} names"
 
     def load(self, data_dir: Path, options: ImportOptions) -> ImportReport:
-        query = urlencode(self.parameters, quote_via=quote)
+        return import_postgres(self._full_url(), data_dir, options)
+
+    def size_bytes(self) -> int:
+        try:
+            from kvshim.store.exchange.kine_table import KineTable
+        except ImportError:  # `load` says what to install
+            return 0
+        with KineTable.open(self._full_url()) as table:
+            return table.present_bytes()
+
+    def _full_url(self) -> str:
         separator = "&" if "?" in self.url else "?"
-        return import_postgres(self.url + separator + query, data_dir, options)
+        return self.url + separator + urlencode(self.parameters, quote_via=quote)
 
     def commands(self, command: Sequence[str]) -> list[str]:
         prompt = f"Paste the datastore endpoint from {self.origin}: "
@@ -123,11 +150,12 @@ type StoreLocation = StoreFiles | StoreEndpoint | StoreDatabase
 
 @contextmanager
 def scratch_copy(
-    source: StoreLocation, options: ImportOptions
+    source: StoreLocation, options: ImportOptions, size_bytes: int = 0
 ) -> Iterator[tuple[PagedReader, ImportReport]]:
     """Import into a temporary directory, and open the result. Raises `KvshimError`."""
     remove_leftovers()
     with scratch_dir() as scratch:
+        require_space(scratch, 2 * size_bytes)  # with its WAL, or with the source's snapshot
         report = source.load(scratch / "trial", options)
         path = store_in(scratch / "trial")
         assert path is not None

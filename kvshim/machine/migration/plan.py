@@ -7,6 +7,7 @@ place until the switch, and an API server starts only once all members run, with
 import socket
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 from kvshim.base.progress import Progress
@@ -22,6 +23,7 @@ from kvshim.machine.kubernetes.steps import (
     MigrationStep,
     wait_for,
 )
+from kvshim.machine.migration.other_disk import other_disk_warnings
 from kvshim.machine.migration.preflight import (
     GIB,
     TrialImport,
@@ -61,12 +63,14 @@ def make_plan(found: Distribution, backup_to: str, progress: Progress) -> Migrat
     _refuse_unfit_folder(backup_to or LOCAL_BACKUPS)
     procedure = found.procedure()
     trial = check_and_try(found, procedure, SERVICE_DATA_DIR, _PORTS, progress)
+    procedure = trial.without_second_check(procedure)
+    disks = other_disk_warnings(found, procedure, SERVICE_DATA_DIR, _link_advice)
     return MigrationPlan(
         procedure,
         trial,
         [step for step in _steps(found, procedure, trial, backup_to) if step.commands],
         way_back(found, procedure, SERVICE_DATA_DIR),
-        list(_warnings(procedure, trial, backup_to)),
+        [*disks, *_warnings(procedure, trial, backup_to)],
     )
 
 
@@ -144,6 +148,13 @@ def _warnings(procedure: MigrationProcedure, trial: TrialImport, backup_to: str)
             f"backups in {LOCAL_BACKUPS} are lost with the machine: plan again with --backup-to and"
             " a network share or an object store"
         )
+
+
+def _link_advice(folder: Path) -> str:
+    link = f"{shell('mkdir', folder)} && {shell('ln', '-sT', folder, SERVICE_DATA_DIR)}"
+    if exists(SERVICE_DATA_DIR):
+        link = f"{shell('rmdir', SERVICE_DATA_DIR)} && {link}"
+    return f"first run `{link}`, also on other servers with such a disk"
 
 
 def _is_this_server(host: str) -> bool:

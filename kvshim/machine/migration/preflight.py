@@ -3,7 +3,8 @@
 import os
 import socket
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +17,7 @@ from kvshim.config.model import QUOTA_BYTES_DEFAULT
 from kvshim.config.service_variables import VARIABLES, service_variables
 from kvshim.config.url import ANYWHERE
 from kvshim.machine.facts.service_settings import holds_unserved_import
-from kvshim.machine.kubernetes.sources import scratch_copy
+from kvshim.machine.kubernetes.sources import StoreFiles, scratch_copy
 from kvshim.machine.kubernetes.steps import (
     BY_HAND,
     Distribution,
@@ -30,6 +31,7 @@ from kvshim.node.importing.importer import LARGE_REQUEST_BYTES, LARGE_VALUE_BYTE
 from kvshim.node.importing.options import ImportChecks, ImportOptions
 from kvshim.recovery.offline.import_staging import StagingError, check_unoccupied
 from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.kine import is_sqlite
 from kvshim.store.backend.paged_reader import PagedReader
 from raft.paths import exists, is_file
 
@@ -52,6 +54,15 @@ class TrialImport:
     warnings: Sequence[str] = ()
     flags: Mapping[str, str] = field(default_factory=dict)
     """See `needed_flags`."""
+    damage: str = ""
+    """See `ImportReport`."""
+
+    def without_second_check(self, procedure: MigrationProcedure) -> MigrationProcedure:
+        """The procedure, whose import relies on this trial's check of kine's file if it passed."""
+        source = procedure.source
+        if self.warnings or not isinstance(source, StoreFiles) or not is_sqlite(source.path):
+            return procedure
+        return replace(procedure, source=replace(source, is_checked=True))
 
 
 def refuse_other_kvshim(found: Distribution, data_dir: Path, *, spares_import: bool) -> None:
@@ -92,20 +103,24 @@ def check_and_try(
             " and put a symbolic link in its place"
         )
     _refuse_read_only(procedure, data_dir)
-    trial = try_import(found, procedure, progress)
     for port in sorted(set(ports) - set(procedure.freed_ports)):
         _require_free(port)
+    estimate = 0
+    with suppress(KvshimError):  # the trial then says why
+        estimate = procedure.source.size_bytes()
+    require_space(data_dir, _COPIES_ON_DISK * estimate)
+    trial = try_import(found, procedure, progress, estimate)
     require_space(data_dir, _COPIES_ON_DISK * trial.size_bytes)
     return trial
 
 
 def try_import(
-    found: Distribution, procedure: MigrationProcedure, progress: Progress
+    found: Distribution, procedure: MigrationProcedure, progress: Progress, size_bytes: int = 0
 ) -> TrialImport:
     # A damaged store still gets a plan. Its import then asks the user to accept the loss.
     options = ImportOptions(ImportChecks.TRIAL, 0, accept_lost_entries=True, progress=progress)
     try:
-        with scratch_copy(procedure.source, options) as (store, report):
+        with scratch_copy(procedure.source, options, size_bytes) as (store, report):
             clusters, size = clusters_in(store), store.path.stat().st_size
             flags = needed_flags(store, procedure.quota)
             # Without the endpoint reconciler, as under k0s's externalAddress, none has an address.
@@ -128,7 +143,9 @@ def try_import(
             f" that {found.name} runs on all; {BY_HAND}"
         )
     uid, loaded = clusters[found.prefix].uid, report.found
-    return TrialImport(loaded.keys, loaded.revision, size, uid, hosts, report.warnings, flags)
+    return TrialImport(
+        loaded.keys, loaded.revision, size, uid, hosts, report.warnings, flags, report.damage
+    )
 
 
 def needed_flags(store: PagedReader, quota: str = "") -> dict[str, str]:

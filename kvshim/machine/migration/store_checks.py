@@ -39,7 +39,9 @@ def opened_stores(
     """`members` is the size of kvshim's cluster. Raises `KvshimError` for kvshim's own files."""
     with ExitStack() as stack:
         old: PagedReader | str = "This machine has no old store to compare with."
-        options = ImportOptions(ImportChecks.NONE, 0, accept_lost_entries=True, progress=progress)
+        options = ImportOptions(  # the move has made the full check
+            ImportChecks.NONE, 0, skip_hash_check=True, accept_lost_entries=True, progress=progress
+        )
         try:
             if (source := found.old_store()) is not None:
                 old = stack.enter_context(scratch_copy(source, options))[0]

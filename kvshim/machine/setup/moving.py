@@ -17,6 +17,7 @@ from kvshim.machine.kubernetes.detection import find_distribution
 from kvshim.machine.kubernetes.steps import ENDPOINT, MigrationProcedure, original
 from kvshim.machine.migration import preflight
 from kvshim.machine.migration.move import Move
+from kvshim.machine.migration.other_disk import other_disk_warnings
 from kvshim.machine.migration.plan_text import save_plan, way_back_lines, wrapped
 from kvshim.machine.migration.way_back import way_back
 from kvshim.machine.services.guard import Guard
@@ -47,10 +48,13 @@ class SetupMove:
         preflight.refuse_other_kvshim(found, host.data_dir, spares_import=True)
         _require_usual_start(move, config)
         ports = [url.port for url in (*config.listen_client_urls, *config.listen_peer_urls)]
+        for warning in other_disk_warnings(found, procedure, host.data_dir, _data_dir_advice):
+            dialog.say(*wrapped(warning, "Warning: "), "")
         with dialog.bars() as bars:
             trial = preflight.check_and_try(found, procedure, host.data_dir, ports, bars)
         if trial.warnings:
-            raise refusals.other_store(host)
+            raise refusals.incomplete_trial(trial.warnings)
+        procedure = trial.without_second_check(procedure)
         plan.settings = {**trial.flags, **plan.settings}
         dialog.say(*_preview(move, procedure, trial))
         if asks:
@@ -190,6 +194,10 @@ def _require_usual_start(move: Move, config: Config) -> None:
         ).with_advice([enable, Step("repeat this command"), *found.saved_plan_steps])
 
 
+def _data_dir_advice(folder: Path) -> str:
+    return f"repeat this command with {shell(f'--data-dir={folder}')}"
+
+
 def _preview(
     move: Move, procedure: MigrationProcedure, trial: preflight.TrialImport
 ) -> Iterator[str]:
@@ -198,6 +206,8 @@ def _preview(
         f"{name} keeps its cluster in {procedure.store}: {trial.keys} keys,"
         f" {format_size(trial.size_bytes)}. A trial import has worked."
     )
+    if trial.damage:
+        yield from wrapped(f"{trial.damage} The API may be down for as long as the trial took.")
     yield from wrapped(
         "Moving it to kvshim stops the API for about a minute, while pods keep running. The old"
         f" store is kept as {original(procedure.kept[0])}."

@@ -2,13 +2,13 @@
 of kvshim's.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 from kvshim.advice.machine import Machine
 from kvshim.advice.runners import Runner
-from kvshim.base.advice import Step, under
+from kvshim.base.advice import Step, finding_and_steps, under
 from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.base.text import shell
 from kvshim.config import SetupFor
@@ -36,7 +36,14 @@ _SINGLE: Final = {
 def other_store(host: Host, *, names_move: bool = False) -> KvshimError:
     """For `HostState.OTHER_STORE`. `names_move`: the command could have moved it with a yes."""
     found = host.kubernetes
-    if not found.has_run and not found.has_store_files and found.files:
+    has_no_cluster = not found.has_run and not found.has_store_files
+    if has_no_cluster and (sign := found.sign_of_use()):
+        by_hand = Step("see docs/migrating.md#by-hand", condition="if you want to move it by hand")
+        return KvshimError(
+            f"{found.name} may have a cluster here that kvshim cannot find ({sign.finding}), so"
+            " nothing was changed"
+        ).with_advice([sign.cure, by_hand])
+    if has_no_cluster and found.files:
         files = ", ".join(map(str, found.files))
         return KvshimError(
             f"{found.name}'s settings name another store, so nothing was changed"
@@ -53,6 +60,13 @@ def other_store(host: Host, *, names_move: bool = False) -> KvshimError:
         again = Step("repeat this command, and then install K3s")
         steps += under("if you have only just installed K3s", [*_reset(host), again])
     return _keeps_data_elsewhere(host).with_advice(steps)
+
+
+def incomplete_trial(warnings: Sequence[str]) -> KvshimError:
+    """For a move. Only a printed plan lets the operator accept a loss."""
+    plan = Step("print the steps", "kvshim migrate plan", condition="if you accept that")
+    findings = "; ".join(finding_and_steps(warning)[0] for warning in warnings)
+    return KvshimError(f"{findings}. Nothing was changed").with_advice([plan])
 
 
 def bypassed(host: Host) -> KvshimError:

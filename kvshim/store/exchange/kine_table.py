@@ -106,6 +106,10 @@ class KineTable:
             ids = ",".join(str(row_id) for row_id, _ in batch)
             yield from map(KineRow._make, self._session.run(ROWS, f"{{{ids}}}"))
 
+    def present_bytes(self) -> int:
+        """The size of the current values."""
+        return sum(size for _, size in self._sizes())
+
     def verify_unchanged(self) -> None:
         """Wait until `QUIET_SECONDS` after `open`, and raise `KineTableError` if kine has written.
 

@@ -51,7 +51,7 @@ class K0sSettings(DistributionSettings):
                 f"a --config that is not an absolute path in {command.origin}"
             )
         self.config_file = self.config_file.resolve()  # `sed -i` would replace a link
-        self.data_dir = Path(flags.get("data-dir") or root / "var/lib/k0s")
+        self.folder = self.data_dir = Path(flags.get("data-dir") or root / "var/lib/k0s")
         self.pki_dir = self.data_dir / "pki"
         self.kine_folders = (self.data_dir / "db", root / "var/lib/k0s/db")
         self.has_scraper = is_true(flags.get("enable-metrics-scraper", ""))

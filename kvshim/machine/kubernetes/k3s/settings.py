@@ -1,14 +1,17 @@
 """K3s's settings. Its command line overrides its YAML files, which override its environment."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.advice import Step
 from kvshim.config import SetupFor
 from kvshim.machine.kubernetes.distribution import (
     DistributionError,
     DistributionSettings,
     ExternalEtcd,
+    SignOfUse,
     UnsupportedSettings,
     key_prefix,
 )
@@ -32,6 +35,12 @@ _VARIABLES: Final = {
     f"K3S_{name.upper().replace('-', '_')}": name
     for name in ("data-dir", "datastore-endpoint", *TLS_SETTINGS)
 }
+_TRACES: Final = (
+    "etc/systemd/system/k3s-*.service",  # from INSTALL_K3S_NAME
+    "home/*/.rancher/k3s/server",  # of rootless K3s
+    "etc/rancher/k3s/k3s.yaml",
+)
+"""What a server leaves, wherever its data is."""
 
 
 class K3sSettings(DistributionSettings):
@@ -48,7 +57,8 @@ class K3sSettings(DistributionSettings):
     def __init__(self, root: Path) -> None:
         super().__init__(root)
         self.read(unit_files(root, self.unit))
-        self.server_dir = Path(self.text("data-dir") or root / "var/lib/rancher/k3s") / "server"
+        self.folder = Path(self.text("data-dir") or root / "var/lib/rancher/k3s")
+        self.server_dir = self.folder / "server"
         self.to_keep = f"K3s's token, {self.server_dir / 'token'}, and its version and settings"
         self.db_dir = self.server_dir / "db"
         self.prefix = key_prefix(self.passed("kube-apiserver-arg").get("etcd-prefix", ""))
@@ -81,6 +91,17 @@ class K3sSettings(DistributionSettings):
     def has_agent(self) -> bool:
         """Is K3s's agent installed, which cannot run beside a server?"""
         return bool(unit_files(self.root, "k3s-agent"))
+
+    def sign_of_use(self) -> SignOfUse | None:
+        if (folder := self.text("data-dir")) and not folder.startswith("/"):
+            origin = self.settings["data-dir"][-1].origin
+            cure = Step("write it as an absolute path there, and repeat this command")
+            return SignOfUse(f"data-dir in {origin} is not an absolute path", cure)
+        for path in (path for trace in _TRACES for path in sorted(self.root.glob(trace))):
+            if exists(path) and (path.suffix != ".service" or _runs_server(path)):
+                text = "uninstall that K3s or move this away, and repeat this command"
+                return SignOfUse(f"{path} exists", Step(text, condition="if it is a leftover"))
+        return None
 
     def read(self, units: Sequence[Path], ignored: str = "") -> None:
         command = self.command = read_unit(units) if units else NO_COMMAND
@@ -126,6 +147,12 @@ class K3sSettings(DistributionSettings):
     def has_etcd(self) -> bool:
         """K3s decides by this directory, before it looks at any setting."""
         return is_dir(self.db_dir / "etcd/member/wal")
+
+
+def _runs_server(unit: Path) -> bool:
+    with suppress(DistributionError):
+        return "server" in read_unit([unit]).words
+    return False
 
 
 def datastore_settings(endpoint: str, files: ClientFiles) -> list[str]:

@@ -37,6 +37,7 @@ class MicroK8sSettings(DistributionSettings):
     def __init__(self, root: Path) -> None:
         super().__init__(root)
         self.snap_dir = root / SNAP_DATA
+        self.folder = self.snap_dir.parent
         if exists(self.snap_dir / "var/lock/clustered.lock"):
             raise DistributionError(
                 "this MicroK8s is a worker, which needs no change: run this command on a control"

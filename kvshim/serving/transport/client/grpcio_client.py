@@ -107,6 +107,11 @@ class EtcdSource:
         members = self._call("Cluster/MemberList", request, rpc_pb2.MemberListResponse).members
         return sorted(url for member in members for url in member.peerURLs[:1])
 
+    def size_bytes(self) -> int:
+        """The used part of its store. k8s-dqlite tells only the whole size."""
+        status = self._call("Maintenance/Status", rpc_pb2.StatusRequest(), rpc_pb2.StatusResponse)
+        return status.dbSizeInUse or status.dbSize
+
     def save_snapshot(self, path: Path) -> Iterator[tuple[int, int]]:
         """Write a snapshot to a file; yields the bytes received so far, and their expected total.
 
