@@ -74,6 +74,21 @@ def test_k3s_moves_only_when_told(k3s):
 
 
 @nightly
+def test_k3s_on_an_ssd_can_stay_there(boot):
+    [machine] = boot(1)
+    machine.run("mkdir -p /var/lib/rancher; mount -t tmpfs ssd /var/lib/rancher")
+    machine.install_k3s()
+    machine.wait_ready()
+    machine.kubectl("create configmap before")
+    (flag,) = re.findall(r"--data-dir=\S+", run(machine, "kvshim setup --dry-run"))
+
+    assert says(run(machine, f"{MOVE} {flag}"), wording("setup.move_done"))
+
+    machine.run("test -e /var/lib/rancher/kvshim/raft.db -a ! -e /var/lib/kvshim/raft.db")
+    assert machine.config_maps() == ["before"]
+
+
+@nightly
 def test_dry_run_and_no_change_nothing(k3s):
     before, process = k3s.run(FILES), k3s.run("cat /run/units/k3s")
     assert "trial import" in run(k3s, "kvshim setup --dry-run")

@@ -95,7 +95,8 @@ class K3sSettings(DistributionSettings):
     def sign_of_use(self) -> SignOfUse | None:
         if (folder := self.text("data-dir")) and not folder.startswith("/"):
             origin = self.settings["data-dir"][-1].origin
-            cure = Step("write it as an absolute path there, and repeat this command")
+            text = "write the absolute path there (~ is /root), and repeat this command"
+            cure = Step(text, condition="if K3s runs as root")
             return SignOfUse(f"data-dir in {origin} is not an absolute path", cure)
         for path in (path for trace in _TRACES for path in sorted(self.root.glob(trace))):
             if exists(path) and (path.suffix != ".service" or _runs_server(path)):
