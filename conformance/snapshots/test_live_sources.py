@@ -1,17 +1,20 @@
 """Import from a running etcd or kine: the watch for writers, and the second read."""
 
 from collections.abc import Iterator
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 from conformance.snapshots.content import create, delete, update
 from conformance.snapshots.files import client
+from kvshim.machine.kubernetes.sources import StoreEndpoint, StoreFiles
 from kvshim.store.exchange import load
 from tests.support.datastore import Datastore, Kind
 from tests.support.grpc_client import EtcdClient
 from tests.support.importing import ACCEPT, try_import
 from tests.support.messages import says, wording
+from tests.support.waiting import wait_until
 
 
 class LiveSource(NamedTuple):
@@ -31,6 +34,13 @@ def source(request, tmp_path_factory) -> Iterator[LiveSource]:
 @pytest.fixture
 def key(request) -> bytes:
     return f"/registry/tests/{request.node.name}".encode()
+
+
+def test_size_is_known_before_an_import(source, key):
+    url = source.argument.removeprefix("--from-endpoint=")
+    location = StoreFiles(Path(url)) if url == source.argument else StoreEndpoint(url)
+    create(source.etcd, key, bytes(500_000))
+    wait_until(lambda: 500_000 <= location.size_bytes() < 5_000_000)
 
 
 def test_import_watches_an_idle_source_for_12_seconds(source, key, tmp_path):

@@ -151,7 +151,7 @@ def _warnings(procedure: MigrationProcedure, trial: TrialImport, backup_to: str)
 
 
 def _link_advice(folder: Path) -> str:
-    link = f"{shell('mkdir', folder)} && {shell('ln', '-sT', folder, SERVICE_DATA_DIR)}"
+    link = f"{shell('mkdir', '-m700', folder)} && {shell('ln', '-sT', folder, SERVICE_DATA_DIR)}"
     if exists(SERVICE_DATA_DIR):
         link = f"{shell('rmdir', SERVICE_DATA_DIR)} && {link}"
     return f"first run `{link}`, also on other servers with such a disk"

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from kvshim.base.advice import Step, printed
 from kvshim.base.errors import CommandUsageError, KvshimError

@@ -22,7 +22,7 @@ from raft import mounts
 from tests.machine.facts.made_up import HAS_RUN, SERVER, MadeUpHost
 from tests.support.importing import instant_watch
 from tests.support.kine_file import KineFile, bytes_read
-from tests.support.messages import says, wording
+from tests.support.messages import pattern, says, wording
 
 pytestmark = [pytest.mark.long, pytest.mark.ci]
 
@@ -116,7 +116,7 @@ def test_space_for_the_current_keys_is_checked_before_the_trial(
 
     kine.write(*((f"/{number}", bytes(50_000)) for number in range(40)))
     monkeypatch.setattr(StoreFiles, "load", Mock(side_effect=AssertionError("the trial began")))
-    with pytest.raises(KvshimError, match="not enough disk space") as refusal:
+    with pytest.raises(KvshimError, match=pattern(wording("store.no_space_for_copy"))) as refusal:
         offer(machine)
     assert ("TMPDIR" if is_scratch else str(machine.data_dir)) in str(refusal.value)
 
@@ -157,6 +157,7 @@ def test_data_on_another_disk_gets_a_folder_that_is_visible_and_not_uninstalled(
         assert ("#data-on-another-disk" in text) is (suggested == "")
     if suggested:
         assert f"--data-dir={root / suggested} " in said
+        assert f"mkdir -m700 {root / suggested} " in warnings
         assert f"ln -sT {root / suggested} {machine.data_dir}" in warnings
         machine.data_dir.symlink_to(root / suggested)
         (root / suggested).mkdir()

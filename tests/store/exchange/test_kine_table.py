@@ -151,6 +151,7 @@ def test_table_of_an_old_kine_is_read(empty: Database) -> None:
     empty.sql(OLD_TABLE, HISTORY)
     with KineTable.open(empty.url) as table:
         assert (list(table.rows()), table.keys, table.revision) == (PRESENT, 4, REVISION)
+        assert table.present_bytes() == sum(len(row.value) for row in PRESENT)
 
 
 @pytest.mark.tiny_limits
