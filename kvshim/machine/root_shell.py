@@ -1,4 +1,4 @@
-"""What the programs that a procedure runs expect of root's shell, however this command was run."""
+"""Root's shell, for the programs that a procedure runs and the commands that it prints."""
 
 import os
 from typing import Final
@@ -12,3 +12,8 @@ _FOLDERS: Final = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/sbin", "/
 
 def root_environment() -> dict[str, str]:
     return os.environ | {"PATH": os.pathsep.join([os.environ.get("PATH", os.defpath), *_FOLDERS])}
+
+
+def as_root(command: str) -> str:
+    """The command for another machine. Where root works without sudo, that may not be installed."""
+    return f"sudo {command}" if "SUDO_USER" in os.environ else command

@@ -77,7 +77,7 @@ SAFE = {
     ("cli/main.py", "name"),  # one of a fixed list of commands
     ("cli/banner.py", "_certificate_flags(config)"),  # quoted there
     ("machine/kubernetes/steps.py", "etcd"),  # one of two fixed loopback URLs
-    ("machine/facts/permissions.py", "command"),  # a whole command, which its caller has quoted
+    ("machine/root_shell.py", "command"),  # a whole command, which its caller has quoted
 }
 
 

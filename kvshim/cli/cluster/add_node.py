@@ -27,9 +27,9 @@ from kvshim.config.service_variables import (
 from kvshim.config.url import is_local
 from kvshim.machine.facts import service_settings
 from kvshim.machine.facts.local_node import node_at
-from kvshim.machine.facts.permissions import as_root
 from kvshim.machine.facts.replaced_clusters import replacing_options
 from kvshim.machine.kubernetes.advice import added_node_lines, microk8s_join
+from kvshim.machine.root_shell import as_root
 from kvshim.store.backend.member_file import read_member
 
 

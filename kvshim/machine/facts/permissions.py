@@ -1,4 +1,4 @@
-"""What the user who runs the command may read, and whether that user needs sudo."""
+"""What the user who runs the command may read."""
 
 import os
 from pathlib import Path
@@ -20,8 +20,3 @@ def refuse_unreadable(path: Path) -> None:
     """Raise `KvshimError` for a file or directory that this user may not read."""
     if not may_read(path):
         raise KvshimError(f"cannot read {path}: Permission denied: run this command with sudo")
-
-
-def as_root(command: str) -> str:
-    """The command for another machine. Where root works without sudo, that may not be installed."""
-    return f"sudo {command}" if "SUDO_USER" in os.environ else command

@@ -1,6 +1,6 @@
 """A Kubernetes distribution on this machine: where its files are, and which store it uses."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from pathlib import Path
@@ -85,6 +85,8 @@ class DistributionSettings:
     reset: str
     """The command that removes its cluster from this machine."""
     prefix_setting: str
+    on_workers = "the kubelet on each worker"
+    """What keeps caches of the cluster there."""
 
     files: Sequence[Path]
     """The files that the settings were read from."""
@@ -144,6 +146,18 @@ class DistributionSettings:
     def sign_of_use(self) -> SignOfUse | None:
         """Why it may not be fresh, although its folder has no cluster."""
         return None
+
+    def install_lines(self, endpoint: str, files: ClientFiles, *, is_empty: bool) -> Iterator[str]:
+        """How to install it on kvshim. `is_empty`: this server is its cluster's first."""
+        yield f"Next, install {self.name}: see {self.page}."
+
+    def settings_file(self, endpoint: str, files: ClientFiles) -> tuple[Path, str] | None:
+        """A file that points it to kvshim, and its text. None if the operator must do that."""
+        return None
+
+    def notes(self) -> Iterator[str]:
+        """Notes about settings that were prepared before its first run."""
+        yield from ()
 
 
 def key_prefix(setting: str) -> str:

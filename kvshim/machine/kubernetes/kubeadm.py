@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -10,7 +10,8 @@ from kvshim.base.text import printable_json, shell
 from kvshim.config import SetupFor
 from kvshim.machine.kubernetes.distribution import DistributionSettings, ExternalEtcd, key_prefix
 from kvshim.machine.kubernetes.foreign_settings import read_text
-from kvshim.pki.client_files import FILE_NAMES
+from kvshim.machine.root_shell import as_root
+from kvshim.pki.client_files import FILE_NAMES, ClientFiles
 from raft.paths import exists
 
 _MANIFESTS: Final = "etc/kubernetes/manifests"
@@ -48,6 +49,16 @@ class KubeadmSettings(DistributionSettings):
     @property
     def has_run(self) -> bool:
         return self.is_installed
+
+    def install_lines(self, endpoint: str, files: ClientFiles, *, is_empty: bool) -> Iterator[str]:
+        if is_empty:
+            yield "Next, put this into the ClusterConfiguration for `kubeadm init --config`. For"
+            yield "more machines to join, HOST must be a DNS name or a load balancer for them all:"
+            yield "  controlPlaneEndpoint: HOST:6443"
+            yield from kubeadm_settings(files.ca.parent, [endpoint])
+        else:
+            yield "Next, run `kubeadm join --control-plane`. After a restore, put back"
+            yield f"/etc/kubernetes/pki, run `{as_root('kvshim setup')}` again, and `kubeadm init`."
 
 
 def kubeadm_settings(folder: Path, servers: Sequence[str]) -> list[str]:

@@ -29,7 +29,6 @@ from kvshim.machine.backups.store_credentials import (
 )
 from kvshim.machine.dialog import ALMOST_YES, Dialog
 from kvshim.machine.facts import service_settings, service_state, unfinished
-from kvshim.machine.facts.permissions import as_root
 from kvshim.machine.facts.replaced_clusters import awaited_clusters, note_in
 from kvshim.machine.facts.state import STATE_FLAG, Host, HostState
 from kvshim.machine.facts.unfinished import Unfinished
@@ -49,6 +48,7 @@ from kvshim.machine.restore.restore_questions import (
     check_new_destination,
 )
 from kvshim.machine.restore.restore_steps import by_hand_lines, new_cluster_lines, rejoin_lines
+from kvshim.machine.root_shell import as_root
 from kvshim.machine.services import node_units, service, systemd
 from kvshim.machine.services.guard import Guard, guarded, refuse_running_procedure, uninterrupted
 from kvshim.machine.setup import refusals

@@ -17,10 +17,10 @@ from kvshim.config.managed_files import credentials_for
 from kvshim.config.model import BackupConfig
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.config.url import is_local
-from kvshim.machine.facts.permissions import as_root
 from kvshim.machine.facts.replaced_clusters import awaited_clusters, replacing_options
 from kvshim.machine.kubernetes.advice import new_certificate_lines
 from kvshim.machine.restore.restore_flags import NodeFlags, client_urls
+from kvshim.machine.root_shell import as_root
 from kvshim.node.startup.restored_peers import needs_own_ca
 from kvshim.recovery.offline.restored_member import TOKEN_SECONDS, OldCluster, RestoredMember
 

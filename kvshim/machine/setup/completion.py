@@ -21,10 +21,10 @@ from kvshim.config.values import parse_duration
 from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import unfinished
 from kvshim.machine.facts.local_node import node_at
-from kvshim.machine.facts.permissions import as_root
 from kvshim.machine.facts.replaced_clusters import awaited_clusters
 from kvshim.machine.facts.state import Host, HostState
 from kvshim.machine.kubernetes.sources import StoreEndpoint
+from kvshim.machine.root_shell import as_root
 from kvshim.machine.services import after_stop, node_units, systemd
 from kvshim.machine.services.guard import Guard, guarded
 from kvshim.machine.setup import certificate, checks, refusals
@@ -179,8 +179,7 @@ def _finish_restore(dialog: Dialog, target: SetupTarget, status: NodeStatus) -> 
 def _restored_lines(target: SetupTarget, config: Config) -> Iterator[str]:
     if target.kind is not SetupFor.K3S and target.has_run:
         yield from target.restart_lines("so that it uses the restored cluster")
-    agents = "K3s on each agent" if target.kind is SetupFor.K3S else "the kubelet on each worker"
-    yield f"Once all servers run, restart {agents}: its caches are newer than the data."
+    yield f"Once all servers run, restart {target.on_workers}: its caches are newer than the data."
     if awaited_clusters(config.data_dir):
         yield (
             "The pods of a server that has not joined are evicted after about five minutes."

@@ -7,15 +7,12 @@ from pathlib import Path
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.text import shell
 from kvshim.config import Config, SetupFor
-from kvshim.machine.facts.permissions import as_root
 from kvshim.machine.facts.service_state import systemctl
 from kvshim.machine.facts.state import Host
 from kvshim.machine.facts.unit_state import unit_state
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.api_server import ApiServerCertificate
-from kvshim.machine.kubernetes.k0s.settings import storage_settings
-from kvshim.machine.kubernetes.k3s.settings import K3sSettings, datastore_settings
-from kvshim.machine.kubernetes.kubeadm import kubeadm_settings
+from kvshim.machine.root_shell import as_root
 from kvshim.machine.services import systemd
 from kvshim.pki.client_files import ClientFiles
 from raft.paths import exists
@@ -33,7 +30,7 @@ class SetupTarget:
     def __init__(self, host: Host) -> None:
         found = self._found = host.kubernetes
         self.kind, self.name, self.to_keep = found.kind, found.name, found.to_keep
-        self.has_run = found.has_run
+        self.has_run, self.notes, self.on_workers = found.has_run, found.notes, found.on_workers
         self.files = ClientFiles.in_folder(found.certificates)
         """The API server's certificate."""
         if host.uses_kvshim:
@@ -43,20 +40,10 @@ class SetupTarget:
         self._is_connected = host.uses_kvshim and (found.has_run or names_files)
 
     def settings_file(self, config: Config) -> tuple[Path, str] | None:
-        """The file that points K3s to this node, if that is still missing."""
-        if not isinstance(self._found, K3sSettings) or self._is_connected:
+        """The file that points it to this node, if that is still missing."""
+        if self._is_connected:
             return None
-        lines = datastore_settings(local_endpoint(config), self.files)
-        return self._found.drop_in, "".join(f"{line}\n" for line in lines)
-
-    def notes(self) -> Iterator[str]:
-        """Notes about settings that were prepared for a distribution that has not run."""
-        found = self._found
-        if isinstance(found, K3sSettings) and not self.has_run and found.embedded_etcd_settings:
-            yield (
-                "Note: these settings of K3s are for its own etcd, and will have no effect:"
-                f" {', '.join(found.embedded_etcd_settings)}."
-            )
+        return self._found.settings_file(local_endpoint(config), self.files)
 
     def write_settings(self, config: Config) -> None:
         """Write the file that points K3s to this node. Raises `KvshimError`."""
@@ -87,54 +74,7 @@ class SetupTarget:
             yield f"  {as_root('systemctl enable --now k3s')}"
 
     def install_lines(self, config: Config, *, is_empty: bool) -> Iterator[str]:
-        """How to install a distribution that has not run here.
-
-        `is_empty`: it is its cluster's first.
-        """
-        endpoint, folder = local_endpoint(config), self.files.ca.parent
-        if isinstance(self._found, K3sSettings):
-            yield from _k3s_lines(self._found, is_empty=is_empty)
-        elif self.kind is SetupFor.K0S:
-            yield "Next, put this under `spec:` in /etc/k0s/k0s.yaml:"
-            yield from (f"  {line}" for line in storage_settings(endpoint, folder, "/registry"))
-            token = "" if is_empty else " --token-file=/etc/k0s/token"
-            if token:
-                yield "Run `k0s token create --role=controller` on another controller, and save the"
-                yield "token in /etc/k0s/token here (docs/k0s.md#add-and-remove-controllers)."
-                yield "After a restore, omit the token: put back /var/lib/k0s/pki and k0s.yaml, and"
-                yield f"run `{as_root('kvshim setup')}` again, to renew the copy's certificate."
-            yield "Then install and start k0s:"
-            yield f"  k0s install controller -c /etc/k0s/k0s.yaml{token}"
-            yield f"  {shell('chown', '-R', 'kube-apiserver', folder)}"
-            yield "  systemctl start k0scontroller"
-        elif is_empty:
-            yield "Next, put this into the ClusterConfiguration for `kubeadm init --config`. For"
-            yield "more machines to join, HOST must be a DNS name or a load balancer for them all:"
-            yield "  controlPlaneEndpoint: HOST:6443"
-            yield from kubeadm_settings(folder, [endpoint])
-        else:
-            yield "Next, run `kubeadm join --control-plane`. After a restore, put back"
-            yield f"/etc/kubernetes/pki, run `{as_root('kvshim setup')}` again, and `kubeadm init`."
-
-
-def _k3s_lines(found: K3sSettings, *, is_empty: bool) -> Iterator[str]:
-    """How to start or install K3s here.
-
-    With an external store, K3s does not compare a new server's settings with the cluster's.
-    """
-    if found.has_agent:
-        yield "K3s's agent cannot run beside a server. Drain this node, and stop the agent:"
-        yield f"  {as_root('systemctl disable --now k3s-agent')}"
-    if found.is_installed:
-        yield "Next, start K3s:" if is_empty else "Next, start K3s, with the cluster's token:"
-        yield f"  {as_root('systemctl restart k3s')}"
-    elif is_empty:
-        yield "Next, install K3s:"
-        yield "  curl -sfL https://get.k3s.io | sh -"
-    else:
-        yield "Next, install K3s with the cluster's token and version, which `k3s --version` shows"
-        yield "on a server. If that has /etc/rancher/k3s/config.yaml or flags, use the same here:"
-        yield "  curl -sfL https://get.k3s.io | INSTALL_K3S_VERSION=VERSION K3S_TOKEN=TOKEN sh -"
+        return self._found.install_lines(local_endpoint(config), self.files, is_empty=is_empty)
 
 
 def local_endpoint(config: Config) -> str:

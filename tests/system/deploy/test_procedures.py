@@ -105,15 +105,13 @@ class Server:
         self.start_k3s()
         self.run(f"{CLIENT} put /mine value; kvshim backup now")
 
-    def start_other(self, data_dir="/var/other"):
-        """A cluster of one more node, on other ports. Returns its command for a join."""
-        flags = (
-            f"--name=other --data-dir={data_dir} --setup-for=k3s --client-tls"
-            " --listen-peer-urls=https://192.0.2.1:3380 --listen-client-urls=https://127.0.0.1:3379"
-        )
+    def start_other(self):
+        """Another cluster, on other ports. Returns its command for a join."""
+        place, clients = "--data-dir=/var/other", "--listen-client-urls=https://127.0.0.1:3379"
+        flags = f"--name=other {place} --setup-for=k3s --client-tls {clients}"
         self.run(f"systemd-run --unit=other --property=Type=notify {KVSHIM} {flags}")
-        line = self.run(f"kvshim add-node --data-dir={data_dir} --address 192.0.2.1:3380")
-        return re.search("kvshim join .*", line)[0]
+        line = self.run(f"kvshim add-node {place} --address 192.0.2.1:3380")
+        return re.search("kvshim join .*", line)[0].replace(":3379", ":2379")
 
     def type(self, command):
         env = {"PATH": f"{PATH}:{os.environ['PATH']}", "TERM": "xterm"}
@@ -246,7 +244,7 @@ def test_machine_without_useradd_is_refused_before_k3s_is_stopped(server):
     command = move(server).command
     server.run("sed -i /^kvshim:/d /etc/passwd; mount --bind /dev/null /usr/sbin/useradd")
     before = server.container.show("MainPID", "k3s")
-    assert "useradd is not installed" in server.run(f"! {command} 2>&1")
+    assert says(server.run(f"! {command} 2>&1"), wording("procedure.no_useradd"))
     assert server.container.show("MainPID", "k3s") == before
 
 

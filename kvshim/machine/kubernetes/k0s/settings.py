@@ -1,8 +1,10 @@
 """k0s's settings. `spec.storage` in its one YAML file selects its store."""
 
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.text import shell
 from kvshim.config import SetupFor
 from kvshim.machine.kubernetes.distribution import (
     DistributionSettings,
@@ -20,6 +22,8 @@ from kvshim.machine.kubernetes.foreign_settings import (
     texts,
 )
 from kvshim.machine.kubernetes.units import NO_COMMAND, read_unit, unit_files
+from kvshim.machine.root_shell import as_root
+from kvshim.pki.client_files import ClientFiles
 from raft.paths import exists
 
 EMPTY_CONFIG: Final = ("apiVersion: k0s.k0sproject.io/v1beta1", "kind: ClusterConfig", "spec:")
@@ -87,6 +91,21 @@ class K0sSettings(DistributionSettings):
         """The flags that k0s passes on to a component."""
         raw = texts(section(self.spec, *component).get("rawArgs"))
         return scalars(self.spec, *component, "extraArgs") | dict(flags_in(raw))
+
+    def install_lines(self, endpoint: str, files: ClientFiles, *, is_empty: bool) -> Iterator[str]:
+        folder = files.ca.parent
+        yield "Next, put this under `spec:` in /etc/k0s/k0s.yaml:"
+        yield from (f"  {line}" for line in storage_settings(endpoint, folder, "/registry"))
+        token = "" if is_empty else " --token-file=/etc/k0s/token"
+        if token:
+            yield "Run `k0s token create --role=controller` on another controller, and save the"
+            yield "token in /etc/k0s/token here (docs/k0s.md#add-and-remove-controllers)."
+            yield "After a restore, omit the token: put back /var/lib/k0s/pki and k0s.yaml, and"
+            yield f"run `{as_root('kvshim setup')}` again, to renew the copy's certificate."
+        yield "Then install and start k0s:"
+        yield f"  k0s install controller -c /etc/k0s/k0s.yaml{token}"
+        yield f"  {shell('chown', '-R', 'kube-apiserver', folder)}"
+        yield "  systemctl start k0scontroller"
 
 
 def storage_settings(endpoint: str, certificates: Path, prefix: str) -> list[str]:

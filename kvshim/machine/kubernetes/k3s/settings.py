@@ -1,6 +1,6 @@
 """K3s's settings. Its command line overrides its YAML files, which override its environment."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -25,6 +25,7 @@ from kvshim.machine.kubernetes.foreign_settings import (
     texts,
 )
 from kvshim.machine.kubernetes.units import NO_COMMAND, read_unit, unit_files
+from kvshim.machine.root_shell import as_root
 from kvshim.pki.client_files import ClientFiles
 from raft.paths import exists, is_dir, is_file
 
@@ -52,6 +53,7 @@ class K3sSettings(DistributionSettings):
     unit = "k3s"
     identity = "token"
     reset = "k3s-uninstall.sh"
+    on_workers = "K3s on each agent"
     prefix_setting = "etcd-prefix in kube-apiserver-arg"
 
     def __init__(self, root: Path) -> None:
@@ -148,6 +150,32 @@ class K3sSettings(DistributionSettings):
     def has_etcd(self) -> bool:
         """K3s decides by this directory, before it looks at any setting."""
         return is_dir(self.db_dir / "etcd/member/wal")
+
+    def install_lines(self, endpoint: str, files: ClientFiles, *, is_empty: bool) -> Iterator[str]:
+        """With an external store, K3s does not compare a new server's settings with the others'."""
+        if self.has_agent:
+            yield "K3s's agent cannot run beside a server. Drain this node, and stop the agent:"
+            yield f"  {as_root('systemctl disable --now k3s-agent')}"
+        if self.is_installed:
+            yield "Next, start K3s:" if is_empty else "Next, start K3s, with the cluster's token:"
+            yield f"  {as_root('systemctl restart k3s')}"
+        elif is_empty:
+            yield "Next, install K3s:"
+            yield "  curl -sfL https://get.k3s.io | sh -"
+        else:
+            yield "Next, install K3s with the cluster's token and version, which `k3s --version` shows"
+            yield "on a server. If that has /etc/rancher/k3s/config.yaml or flags, use the same here:"
+            yield "  curl -sfL https://get.k3s.io | INSTALL_K3S_VERSION=VERSION K3S_TOKEN=TOKEN sh -"
+
+    def settings_file(self, endpoint: str, files: ClientFiles) -> tuple[Path, str]:
+        return self.drop_in, "".join(f"{line}\n" for line in datastore_settings(endpoint, files))
+
+    def notes(self) -> Iterator[str]:
+        if not self.has_run and (names := self.embedded_etcd_settings):
+            yield (
+                "Note: these settings of K3s are for its own etcd, and will have no effect:"
+                f" {', '.join(names)}."
+            )
 
 
 def _runs_server(unit: Path) -> bool:
