@@ -36,6 +36,11 @@ _VARIABLES: Final = {
     f"K3S_{name.upper().replace('-', '_')}": name
     for name in ("data-dir", "datastore-endpoint", *TLS_SETTINGS)
 }
+_FURTHER_SERVER: Final = (
+    "Next, install K3s with the cluster's token and version, which `k3s --version` shows",
+    "on a server. If that has /etc/rancher/k3s/config.yaml or flags, use the same here:",
+    "  curl -sfL https://get.k3s.io | INSTALL_K3S_VERSION=VERSION K3S_TOKEN=TOKEN sh -",
+)
 _TRACES: Final = (
     "etc/systemd/system/k3s-*.service",  # from INSTALL_K3S_NAME
     "home/*/.rancher/k3s/server",  # of rootless K3s
@@ -163,9 +168,7 @@ class K3sSettings(DistributionSettings):
             yield "Next, install K3s:"
             yield "  curl -sfL https://get.k3s.io | sh -"
         else:
-            yield "Next, install K3s with the cluster's token and version, which `k3s --version` shows"
-            yield "on a server. If that has /etc/rancher/k3s/config.yaml or flags, use the same here:"
-            yield "  curl -sfL https://get.k3s.io | INSTALL_K3S_VERSION=VERSION K3S_TOKEN=TOKEN sh -"
+            yield from _FURTHER_SERVER
 
     def settings_file(self, endpoint: str, files: ClientFiles) -> tuple[Path, str]:
         return self.drop_in, "".join(f"{line}\n" for line in datastore_settings(endpoint, files))
