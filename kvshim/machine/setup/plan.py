@@ -58,11 +58,14 @@ class SetupPlan:
 
     @property
     def flags(self) -> list[str]:
-        """The planned settings as flags.
+        """The planned settings as flags, without those that are off."""
+        return [f"--{name}={text}" for name, text in self.settings.items() if text]
 
-        An empty one is left out, unless it turns a saved setting off.
-        """
-        return [f"--{n}={text}" for n, text in self.settings.items() if text or self.saved.get(n)]
+    @property
+    def other_variables(self) -> dict[str, str]:
+        """Those to save besides the flags. An empty one turns off what no empty flag could."""
+        cleared = {env_name(BY_NAME[name]): "" for name, text in self.changed.items() if not text}
+        return cleared | self.credentials | self.variables
 
     @property
     def changed(self) -> dict[str, str]:
@@ -156,7 +159,7 @@ class SetupPlan:
         if self.new_folder:
             service_user.make_folder(self.new_folder, uid)  # or the first backup names the cure
         if needs_start:
-            service.install(guard, self.flags, config.data_dir, self.credentials | self.variables)
+            service.install(guard, self.flags, config.data_dir, self.other_variables)
         if self.fetched_version is not None and self.fetched_version != SettingsVersion.read():
             _write_secret(VERSION_FILE, self.fetched_version.text)
             _give_to_service(VERSION_FILE)

@@ -64,6 +64,13 @@ def test_fetch_keeps_a_longer_retention_and_drops_that_of_an_old_join_command():
     assert (plan.settings["backup-keep"], plan.settings["backup-keep-daily"]) == ("720h", "")
 
 
+def test_retention_of_a_trial_can_be_cleared():
+    """A join does that if its cluster has none."""
+    plan = SetupPlan({"backup-keep": "24h"}, {"backup-to": "/mnt/nas", "backup-keep": ""})
+    assert plan.other_variables == {"KVSHIM_BACKUP_KEEP": ""}
+    assert plan.config == SetupPlan({}, {"backup-to": "/mnt/nas"}).config
+
+
 def test_member_chooses_no_file_setting_or_variable_of_its_own(keys):
     plan = SetupPlan({}, {})
     settings = {"backup-to": "s3://bucket", "data-dir": "/etc", KEY_FLAG: "/etc/shadow"}
