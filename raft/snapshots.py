@@ -120,18 +120,20 @@ class SnapshotSender:
                 if not self._user.snapshot_is_due(order):
                     raise OSError("the term changed before the snapshot was sent")
                 await self._applied(order.index)
-                await asyncio.to_thread(path.unlink, missing_ok=True)
-                async with self._copy_lock:
-                    snapshot = await asyncio.to_thread(self._machine.copy, path)
-                index = snapshot.index
-                await self._deliver(order, snapshot, path)
+                try:
+                    await asyncio.to_thread(path.unlink, missing_ok=True)
+                    async with self._copy_lock:
+                        snapshot = await asyncio.to_thread(self._machine.copy, path)
+                    index = snapshot.index
+                    await self._deliver(order, snapshot, path)
+                finally:  # under the lock: the member's next order uses the same path
+                    await _remove(path)
             reason = ""
         except _FAILURES as error:
             reason = str(error) or type(error).__name__
             if isinstance(error, LogError):  # retrying at once would fail too
                 self._refused[order.to] = asyncio.get_running_loop().time()
         finally:
-            await _remove(path)
             self._user.snapshot_sent(order, index, reason)
 
     async def _deliver(self, order: SnapshotOrder, snapshot: SnapshotMeta, path: Path) -> None:
