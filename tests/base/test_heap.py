@@ -1,15 +1,20 @@
 """The C library's heap."""
 
-import gc
+import subprocess
+import sys
 
+PROGRAM = """
+import gc
 from kvshim.base.heap import trim_heap
+
+gc.collect()
+gc.disable()
+trim_heap()
+print(gc.collect())
+"""
 
 
 def test_trimming_leaves_no_reference_cycle():
-    gc.collect()
-    gc.disable()
-    try:
-        trim_heap()
-        assert gc.collect() == 0
-    finally:
-        gc.enable()
+    """In a new process: in this one, the threads of other tests make garbage too."""
+    ran = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, check=True)
+    assert int(ran.stdout) == 0
