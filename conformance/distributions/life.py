@@ -114,10 +114,10 @@ class _Life:
         release, sources = PREVIOUS_RELEASE, sources_of(PREVIOUS_RELEASE)
         for machine in self.members:
             machine.run(f"ln -s {sources} kvshim_{release}_amd64.deb")
-        for version in (release, __version__):
+        for version, wait in ((release, "package-rollback-check"), (__version__, "package-check")):
             for machine in self.members:
                 machine.run(block("package-upgrade", {__version__: version}))
-                machine.run(block("package-check"))
+                machine.run(block(wait))
                 assert version in machine.run("kvshim version")
 
     def restore(self) -> None:

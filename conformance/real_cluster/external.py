@@ -42,12 +42,12 @@ def leader(lab: Lab) -> Node:
     return next(node for node in lab.nodes if node.name == name)
 
 
-def check_cluster(lab: Lab) -> None:
+def check_cluster(lab: Lab, check: str = "package-check") -> None:
     """All machines are healthy voters and ready control planes, and none has logged a crash."""
     names = {node.name for node in lab.nodes}
     wait_until(lambda: voters(lab.nodes[0]) == names, 180, every=2)
     for node in lab.nodes:
-        node.follow("package-check")
+        node.follow(check)
         assert "Traceback" not in node.run("journalctl -u kvshim")
     kubeadm.wait_ready(*lab.nodes)
     lab.nodes[0].wait(f"kubectl wait --for=condition=Ready node {' '.join(names)}")

@@ -35,7 +35,7 @@ def join_two(lab):
     for node in lab.nodes[1:]:
         external.add_member(node, by=lab[1])
         kubeadm.join(lab, node)
-    external.check_cluster(lab)
+    external.check_cluster(lab, "package-rollback-check")
 
 
 def assert_runs(node, release):
@@ -59,7 +59,7 @@ def failed_upgrade(lab):
     lab[2].run(BREAK_PACKAGE)
     lab[2].follow("package-upgrade", {__version__: lab.current.version})
     with pytest.raises(CommandFailed):
-        lab[2].follow("package-check", {"300": "15"})
+        lab[2].follow("package-check", {"--wait": "--wait --timeout 15s"})
 
 
 def rollback(lab):
@@ -68,7 +68,7 @@ def rollback(lab):
         node.follow("package-rollback")
         node.wait("kvshim status")
         assert_runs(node, lab.previous)
-    external.check_cluster(lab)
+    external.check_cluster(lab, "package-rollback-check")
 
 
 def upgrade(lab):

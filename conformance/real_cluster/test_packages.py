@@ -74,19 +74,19 @@ def form_previous_cluster(lab):
         node.run(f"{first.run('kvshim add-node').strip()} --backup-to={BACKUPS}")
     first.wait("grep -q '3 of 3 reached' <(kvshim status)")
     for node in nodes:
-        node.follow("package-check")
+        node.follow("package-rollback-check")
         node.write("writer", WRITER)
         node.run("touch written failed; systemd-run --same-dir bash writer")
 
 
-def roll(lab: Lab, command: str, version: str) -> None:
+def roll(lab: Lab, command: str, check: str, version: str) -> None:
     """No request fails, except those to the member that restarts."""
     for node in lab.nodes:
         others = [other for other in lab.nodes if other is not node]
         failed = [count(other, "failed") for other in others]
         settings = node.read("/etc/default/kvshim")
         shown(lab, node, block(command))
-        shown(lab, node, block("package-check"))
+        shown(lab, node, block(check))
         assert running_version(node) == version
         assert node.read("/etc/default/kvshim") == settings
         for each in lab.nodes:
@@ -95,13 +95,13 @@ def roll(lab: Lab, command: str, version: str) -> None:
 
 
 def upgrade(lab):
-    roll(lab, "package-upgrade", __version__)
+    roll(lab, "package-upgrade", "package-check", __version__)
     for node in lab.nodes:
         assert node.run("ls /usr/lib/kvshim").split() == ["bin", "lib", "share"]
 
 
 def go_back(lab):
-    roll(lab, "package-rollback", PREVIOUS_RELEASE)
+    roll(lab, "package-rollback", "package-rollback-check", PREVIOUS_RELEASE)
     for node in lab.nodes:
         assert not node.succeeds("test -e /usr/lib/kvshim/lib")
 
@@ -173,8 +173,8 @@ def set_up_from_the_tarball(lab):
 
 def upgrade_the_tarball(lab):
     node = lab[1]
-    assert "systemctl restart kvshim" in node.follow("tarball-install")
-    node.run("kvshim backup now; systemctl restart kvshim")
+    advised = re.search("run: (systemctl .*)", node.follow("tarball-install"))[1]
+    node.run(f"kvshim backup now; {advised}")
     assert running_program(node).startswith(node.run("readlink -f /opt/kvshim/current").strip())
     node.reboot()
     node.wait("kvshim backup now")

@@ -279,6 +279,8 @@ class NodeStatus:
     backup_configured: Annotated[bool | None, OMIT_NONE] = None
     warnings: Sequence[str] = ()
     """About the certificates."""
+    kvshim_version: Annotated[str | None, OMIT_NONE] = None
+    """That of the node's process; None before 0.9.0."""
     health: Annotated[Health, INLINE] = NOT_DIAGNOSED
 
 

@@ -60,6 +60,7 @@ GROUPS: Final = {
             "kvshim status",
             "kvshim status --watch",
             "kvshim status --check",
+            "kvshim status --wait",
             "kvshim status --endpoints https://10.0.0.1:2379 --cluster --cacert ca.crt",
         )),
         CliCommand("add-node", "cluster.add_node", "Print the command that joins another node", (

@@ -30,7 +30,7 @@ _REFERENCE: Final = {
         "2": "Invalid command line.",
         "3": "status: the cluster cannot write.",
         "4": "The node does not start because it was removed from its cluster.",
-        "5": "status --check: the cluster can write, but needs attention.",
+        "5": "status --check or --wait: the cluster can write, but needs attention.",
         "130": "A signal interrupted the command.",
     },
 }

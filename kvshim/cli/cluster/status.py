@@ -12,8 +12,9 @@ from typing import Any, Final, NoReturn
 
 import click
 
-from kvshim.admin.status import Status
+from kvshim.admin.status import NodeStatus, Status
 from kvshim.advice.detection import own_pod
+from kvshim.base.advice import ERROR_PREFIX
 from kvshim.base.errors import CommandUsageError
 from kvshim.base.json_values import to_json
 from kvshim.base.text import utc
@@ -30,12 +31,14 @@ from kvshim.cli.signal_exit import exit_on_signals
 from kvshim.cli.status_text import SERVICE_BACKUP_ADVICE, STYLES, lines
 from kvshim.cluster.operator.admin_socket import AdminError, NotRunning
 from kvshim.config.service_variables import is_service_data_dir
+from kvshim.config.values import parse_duration
 from kvshim.machine.facts.causes import with_host_causes
 from kvshim.machine.facts.local_node import ask_node
 from kvshim.machine.facts.verdict import BACKUP_ADVICE, CANNOT_WRITE, NEEDS_ATTENTION, check_line
 
 WATCH_SECONDS: Final = 2.0
 
+WAIT_TIMEOUT: Final = "5m"
 
 _HOME_AND_CLEAR: Final = "\x1b[H\x1b[2J"
 
@@ -55,6 +58,14 @@ _pem = click.Path(path_type=Path, exists=True, dir_okay=False, readable=True)
     help="Print one line, and exit with 0 if the cluster is healthy, 3 if it cannot write, or 5 if"
     " it can write but needs attention.",
 )
+@click.option(
+    "--wait",
+    "waits",
+    is_flag=True,
+    help="Wait until no restart is pending, this member serves, and all voters are in sync. Then"
+    " print one line.",
+)
+@click.option("--timeout", metavar="DURATION", help="How long --wait waits. Default: 5m.")
 @click.option(
     "--endpoints",
     metavar="URL,...",
@@ -78,6 +89,8 @@ def run(
     shows_all: bool,
     watch: bool,
     check: bool,
+    waits: bool,
+    timeout: str | None,
     endpoints: Sequence[str],
     cluster: bool,
     cacert: Path | None,
@@ -88,36 +101,68 @@ def run(
     """Show whether the cluster can write, its problems and how to fix them, and its members.
 
     Queries the local node, or any servers given in --endpoints. Exits with 0 if the cluster can
-    write, 3 if it cannot, and 1 if no node responds.
+    write, 3 if it cannot, and 1 if no node responds. If --wait times out although the cluster can
+    write, it exits with 5.
     """
     named = [each.strip() for each in ",".join(endpoints).split(",") if each.strip()]
     if not named and (cluster or cacert or cert or key or user):
         raise CommandUsageError("--cluster, --cacert, --cert, --key and --user need --endpoints")
     if watch and check:
         raise CommandUsageError("--watch and --check cannot be used together")
+    if waits and (watch or named):
+        raise CommandUsageError("--wait cannot be used with --watch or --endpoints")
+    if timeout and not waits:
+        raise CommandUsageError("--timeout needs --wait")
     is_service = not named and is_service_data_dir(data_dir)
     advice = SERVICE_BACKUP_ADVICE if is_service else BACKUP_ADVICE
     screen = partial(lines, shows_all=shows_all, backup_advice=advice)
-    with _open_source(data_dir, named, (cacert, cert, key, user), whole_cluster=cluster) as ask:
-        if watch:
-            _watch(ask, output, screen)
-        try:
-            found = ask()
-        except NotRunning as error:
-            from kvshim.machine.facts.stopped_node import explained
-
-            why = explained(error, data_dir)
-            raise why.with_advice([*hidden_service_steps(data_dir), *why.steps]) from None
+    found: Status
+    awaited = ""
+    if waits:
+        found, awaited = _wait(data_dir_to_read(data_dir), timeout or WAIT_TIMEOUT)
+    else:
+        with _open_source(data_dir, named, (cacert, cert, key, user), whole_cluster=cluster) as ask:
+            if watch:
+                _watch(ask, output, screen)
+            found = _ask_or_explain(ask, data_dir)
     if output == "json":
         say_json(_as_json(found))
-    elif check:
+    elif check or (waits and not awaited):
         say(check_line(found), styles={})
     else:
         shown = screen(found)
         say(*shown, *_where_commands_run(shown), styles=STYLES)
+    if awaited:
+        say(f"{ERROR_PREFIX}timed out after {timeout or WAIT_TIMEOUT}: {awaited}", file=sys.stderr)
     if not found.health.can_write:
         return CANNOT_WRITE
-    return NEEDS_ATTENTION if check and not found.health.healthy else 0
+    return NEEDS_ATTENTION if awaited or (check and not found.health.healthy) else 0
+
+
+def _ask_or_explain[Found: Status](ask: Callable[[], Found], data_dir: Path) -> Found:
+    """Raises `KvshimError`, with the reason if the local node does not run."""
+    try:
+        return ask()
+    except NotRunning as error:
+        from kvshim.machine.facts.stopped_node import explained
+
+        why = explained(error, data_dir)
+        raise why.with_advice([*hidden_service_steps(data_dir), *why.steps]) from None
+
+
+def _wait(data_dir: Path, timeout: str) -> tuple[NodeStatus, str]:
+    from kvshim.cli.cluster.status_wait import wait
+
+    try:
+        seconds = parse_duration(timeout) / 1e9
+    except ValueError as reason:
+        raise CommandUsageError(f"--timeout: {reason}") from None
+    return wait(partial(_ask_or_explain, _local_source(data_dir), data_dir), data_dir, seconds)
+
+
+def _local_source(data_dir: Path) -> Callable[[], NodeStatus]:
+    refreshes = count()
+    return lambda: with_host_causes(ask_node(data_dir, reuses_check=next(refreshes) > 0), data_dir)
 
 
 def _where_commands_run(shown: Sequence[str]) -> list[str]:
@@ -144,11 +189,7 @@ def _open_source(
 ) -> Iterator[Callable[[], Status]]:
     """A function that asks the local node or the endpoints. The function raises `NoAnswer`."""
     if not endpoints:
-        data_dir = data_dir_to_read(data_dir)
-        refreshes = count()
-        yield lambda: with_host_causes(
-            ask_node(data_dir, reuses_check=next(refreshes) > 0), data_dir
-        )
+        yield _local_source(data_dir_to_read(data_dir))
         return
     from kvshim.inspection.endpoint_status import Credentials, Endpoints, ask_cluster
 

@@ -33,7 +33,7 @@ from kvshim.advice.machine import Machine
 from kvshim.advice.node_setup import NodeSetup
 from kvshim.base.errors import KvshimError, RequestError
 from kvshim.base.text import utc
-from kvshim.base.version import FORMAT_VERSION
+from kvshim.base.version import FORMAT_VERSION, KVSHIM_VERSION
 from kvshim.cluster.joining.certificate_expiry import Expiry, expiries, warnings
 from kvshim.cluster.membership.component import ClusterMembership
 from kvshim.cluster.membership.context import MemberContext, own_name
@@ -448,6 +448,7 @@ class ClusterStatus:
             ),
             backup_configured=self._context.config.backup is not None,
             warnings=problems,
+            kvshim_version=KVSHIM_VERSION,
         )
 
     def _view(self) -> MemberView:

@@ -22,6 +22,7 @@ from kvshim.machine.facts.verdict import BACKUP_ADVICE, check_line, setup_line
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pki.files import Pki
 from kvshim.store.backend.last_backup import BackupRecord, last_backup, record_backup
+from tests.cluster.operator.answers import ANSWER, member
 from tests.support.messages import says, wording
 
 DAY = 86_400.0
@@ -68,53 +69,6 @@ def test_last_backup_is_the_newest_record(tmp_path: Path) -> None:
     assert last_backup(tmp_path) == BackupRecord(1_800_000_000.0, "recover", "/kept", 8)
     (tmp_path / "last-backup.json").write_text("{")
     assert last_backup(tmp_path) is None
-
-
-def member(number: int, name: str, *, reached: bool, leads: bool = False) -> dict[str, Any]:
-    return {
-        "id": f"{number:x}",
-        "name": name,
-        "role": "voter",
-        "failure_domain": "",
-        "leads": leads,
-        "reached": reached,
-        "lag_entries": 0 if reached else None,
-        "program_version": 5,
-        "peer_urls": [f"http://{name}:2380"],
-        "client_urls": [],
-    }
-
-
-ANSWER: dict[str, Any] = {
-    "cluster_id": "c1",
-    "member_id": "1",
-    "leader_id": "1",
-    "leader_since": "2026-11-23T17:31:46Z",
-    "term": 3,
-    "applied_index": 9,
-    "commit_index": 9,
-    "cluster_version": 5,
-    "program_version": 5,
-    "db_bytes": 1 << 20,
-    "db_bytes_in_use": 1 << 20,
-    "wanted": {"voters": 3, "standbys": 2},
-    "members": [
-        member(1, "a", reached=True, leads=True),
-        member(2, "b", reached=True),
-        member(3, "c", reached=False),
-    ],
-    "quorum": {
-        "voters": 3,
-        "majority": 2,
-        "failures_tolerated": 1,
-        "voters_reached": 2,
-        "warnings": [wording("diagnosis.no_failure_tolerated")],
-    },
-    "certificates": [],
-    "last_backup": None,
-    "warnings": [],
-}
-"""The required values of a node's answer, before the diagnosis."""
 
 
 @pytest.mark.parametrize(

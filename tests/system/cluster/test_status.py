@@ -1,18 +1,23 @@
 """`kvshim status` on real clusters agrees with what clients find."""
 
 import json
+from pathlib import Path
 from typing import Any
 
 import grpc
+import pytest
 
+from kvshim.base.version import KVSHIM_VERSION
 from kvshim.logs import LogEvent
 from tests.support.messages import says, wording
+from tests.support.previous_versions import PREVIOUS_RELEASE, RELEASES, NoHistory, previous_version
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.cluster import NetworkKind
 from tests.system.cluster.conftest import FormCluster
 from tests.system.cluster.joined_nodes import run
 from tests.system.cluster.member import Member
+from tests.system.cluster.versions import set_version
 
 SECONDS_MAX = 30.0
 
@@ -94,6 +99,32 @@ def test_status_shows_tolerated_failures_and_a_lost_quorum(form: FormCluster) ->
     assert first.name in lost["advice"]
     cluster.restart(first)
     wait_until(lambda: logged(leader, LogEvent.QUORUM_BACK), SECONDS_MAX, cluster.log_tails)
+
+
+def test_wait_follows_an_upgrade_beside_the_previous_release(
+    form: FormCluster, tmp_path: Path
+) -> None:
+    try:
+        previous = previous_version(tmp_path, RELEASES[PREVIOUS_RELEASE])
+    except NoHistory as reason:
+        pytest.skip(str(reason))
+    cluster = form(3, prepare=lambda member: set_version(member, previous))
+    upgraded, other = cluster.followers()
+    wait = ("status", "--wait", f"--data-dir={upgraded.data_dir}")
+
+    upgraded.stop()
+    set_version(upgraded, None)
+    cluster.restart(upgraded)
+    assert run(*wait).stdout.startswith("OK: ")
+    assert status(upgraded)["kvshim_version"] == KVSHIM_VERSION
+
+    other.stop()
+    wait_for_status(upgraded, voters_reached=2)
+    said = run(*wait, "--timeout=1s", code=NEEDS_ATTENTION).stderr
+    assert says(said, wording("restarts.unreachable", name=other.name))
+    cluster.restart(other)
+    run(*wait)
+    assert status(upgraded)["quorum"]["failures_tolerated"] == 1
 
 
 def test_status_and_logs_show_no_lost_quorum_when_a_leader_stops(form: FormCluster) -> None:
