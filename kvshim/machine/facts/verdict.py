@@ -2,15 +2,7 @@
 
 from typing import Final
 
-from kvshim.admin.status import (
-    FRONT_END,
-    ClientView,
-    Health,
-    NodeStatus,
-    Severity,
-    Status,
-    View,
-)
+from kvshim.admin.status import FRONT_END, ClientView, Health, Severity, Status, View
 
 CANNOT_WRITE: Final = 3
 NEEDS_ATTENTION: Final = 5
@@ -42,18 +34,15 @@ def may_fail(view: View) -> str:
 
 
 def check_line(status: Status) -> str:
-    """The line of --check, with the most severe cause and its advice."""
+    """The line of --check, with the most severe cause and its usual steps."""
     view, health = status.view, status.health
     if health.healthy:
-        who = "front ends" if are_front_ends(view) else "voters"
-        return f"OK: writes and reads succeed; of {view.quorum.voters} {who} {may_fail(view)}"
+        who = "front end" if are_front_ends(view) else "voter"
+        if view.quorum.voters == 1:
+            return f"OK: writes and reads succeed, for as long as the only {who} runs"
+        return f"OK: writes and reads succeed; of {view.quorum.voters} {who}s {may_fail(view)}"
     first, *others = (cause for cause in health.causes if cause.severity is not Severity.INFO)
-    more = f" (and {len(others)} more: kvshim status)" if others else ""
-    return f"{verdict_word(health)}: {first.text}; {first.advice}{more}"
-
-
-def setup_line(status: NodeStatus) -> str:
-    """The last line of `kvshim setup`. That of --check keeps its form, since scripts read it."""
-    if status.health.healthy and status.view.quorum.voters == 1:
-        return "OK: writes and reads succeed, for as long as the only voter runs"
-    return check_line(status)
+    advice, more = first.advice, f" (and {len(others)} more: kvshim status)" if others else ""
+    if (usual := first.folded().steps) and usual != first.steps:
+        advice, more = "; ".join(usual), more or " (more steps: kvshim status --all)"
+    return f"{verdict_word(health)}: {first.text}; {advice}{more}"

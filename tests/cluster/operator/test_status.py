@@ -18,7 +18,7 @@ from kvshim.cluster.joining.certificate_expiry import expiries, warnings
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.cluster.operator.status_values import alarm_values, with_diagnosis
 from kvshim.config import Config, LoadedConfig, load, service_variables
-from kvshim.machine.facts.verdict import BACKUP_ADVICE, check_line, setup_line
+from kvshim.machine.facts.verdict import BACKUP_ADVICE, check_line
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pki.files import Pki
 from kvshim.store.backend.last_backup import BackupRecord, last_backup, record_backup
@@ -157,16 +157,28 @@ def test_local_backups_of_all_members_are_one_line_with_the_oldest_times() -> No
     assert len(lines(backups, shows_all=True)) == 3
 
 
-@pytest.mark.parametrize(("count", "writes"), [(1, True), (1, False), (3, True)])
-def test_only_setup_words_the_verdict_of_a_single_voter_differently(count, writes) -> None:
+@pytest.mark.parametrize(
+    ("count", "role", "expected"),
+    [
+        (1, "voter", wording("status.check_one", who="voter")),
+        (1, "front end", wording("status.check_one", who="front end")),
+        (3, "voter", "of 3 voters 1 may fail"),
+    ],
+)
+def test_check_line_counts_failures_only_among_several(count, role, expected) -> None:
     members = [member(n + 1, f"m{n}", reached=True, leads=not n) for n in range(count)]
-    found = from_json(NodeStatus, {**ANSWER, "members": members})
-    found = with_diagnosis(found, reads=True, writes=writes)
-    if (count, writes) == (1, True):
-        assert setup_line(found) == wording("status.setup_one_voter")
-        assert check_line(found).endswith("of 1 voters 0 may fail")  # which scripts may read
-    else:
-        assert setup_line(found) == check_line(found)
+    found = from_json(NodeStatus, {**ANSWER, "members": [m | {"role": role} for m in members]})
+    assert check_line(with_diagnosis(found, reads=True, writes=True)).endswith(expected)
+    assert check_line(with_diagnosis(found, reads=True, writes=False)).startswith("CRITICAL: ")
+
+
+def test_check_line_leaves_the_steps_for_a_lost_machine_to_status() -> None:
+    found = with_diagnosis(from_json(NodeStatus, ANSWER), reads=True, writes=True, has_own_ca=True)
+    assert "add-node" in found.health.causes[0].advice
+    line = check_line(found)
+    assert says(line, wording("diagnosis.bring_back", members="c"))
+    assert line.endswith(wording("status.check_more_steps", "kvshim status --all"))
+    assert len(line) < 200
 
 
 async def test_advice_names_members_of_one_name_by_their_ids(tmp_path, capsys):
