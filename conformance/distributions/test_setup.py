@@ -114,6 +114,17 @@ def test_members_fetch_what_is_chosen_and_what_changes(boot, tmp_path):
     run(three, fetch)
     assert [keys_in(machine.run(f"cat {KEYS}")) for machine in machines] == [[new_key, key]] * 3
 
+    three.run("systemctl stop kvshim")
+    one.run("until kvshim status | grep '2 of 3'; do sleep 1; done")
+    before = process(one), settings(one)
+    for command in ("setup", "install-service"):
+        refusal = run(one, f"kvshim {command} --backup-keep 48h", code=1)
+        assert says(refusal, wording("restarts.ends_quorum"))
+    assert (process(one), settings(one)) == before
+    said = at_terminal(one, "kvshim setup --backup-keep 48h", "yes", code=5)
+    assert len(said.splitlines()[-1]) < 200
+    three.run("kvshim install-service; kvshim status --wait")
+
     one.run("kvshim remove-node node-3")
     assert says(run(three, fetch, code=1), wording("setup.not_a_member"))
 

@@ -203,9 +203,9 @@ def join_behind_a_firewall(lab):
 def change_on_a_member_that_missed_one(lab):
     lab[3].run("systemctl stop kvshim")
     (fetch,) = printed(
-        run(lab, lab[1], f"sudo kvshim setup --backup-to {SHARE}", MAY_WARN), "setup"
+        run(lab, lab[1], f"sudo kvshim setup --backup-to {SHARE} --allow-outage", MAY_WARN), "setup"
     )
-    run(lab, lab[2], fetch, MAY_WARN)
+    run(lab, lab[2], f"{fetch} --allow-outage", MAY_WARN)
     lab[3].run("systemctl start kvshim")
     lab[1].wait(f"kvshim status | grep {StatusCode.SETTINGS_BEHIND}", 60)
     backwards = run(lab, lab[1], f"sudo kvshim setup --from {lab[3].address}:2380", REFUSED)

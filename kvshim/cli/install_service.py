@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 from typing import Final
 
-from kvshim.cli.commands import Syntax
+from kvshim.cli.commands import Option, Syntax
 from kvshim.cli.terminal import TERMINAL
+from kvshim.machine.services.restart_consent import ALLOW_OUTAGE, ALLOW_OUTAGE_HELP
 from kvshim.machine.services.service import install_service
 
 SYNTAX: Final = Syntax(
@@ -13,10 +14,12 @@ SYNTAX: Final = Syntax(
     "The flags are saved as variables in /etc/default/kvshim; run the command again to change them."
     " The default data directory is /var/lib/kvshim. To join an existing cluster, use `kvshim join"
     " --install-service` instead.",
+    (Option((ALLOW_OUTAGE,), ALLOW_OUTAGE_HELP),),
     takes_node_flags=True,
 )
 
 
 def run(arguments: Sequence[str]) -> int:
-    install_service(TERMINAL, arguments)
+    flags = [argument for argument in arguments if argument != ALLOW_OUTAGE]
+    install_service(TERMINAL, flags, allows_outage=ALLOW_OUTAGE in arguments)
     return 0

@@ -17,6 +17,7 @@ from kvshim.machine.backups.store_credentials import (
     credentials_among,
 )
 from kvshim.machine.facts import service_settings
+from kvshim.machine.services.restart_consent import ALLOW_OUTAGE, ALLOW_OUTAGE_HELP
 from kvshim.machine.setup.options import SetupOptions
 from kvshim.machine.setup.procedure import set_up
 
@@ -74,6 +75,7 @@ def run(arguments: Sequence[str]) -> int:
     is_flag=True,
     help="Move the cluster of one K3s server on SQLite, or of one MicroK8s node, without asking.",
 )
+@click.option(ALLOW_OUTAGE, "allows_outage", is_flag=True, help=ALLOW_OUTAGE_HELP)
 @click.option("--dry-run", is_flag=True, help="Show the files that would be written.")
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED)
 def _setup(
@@ -83,6 +85,7 @@ def _setup(
     overwrite: bool,
     new_cluster: bool,
     moves: bool,
+    allows_outage: bool,
     dry_run: bool,
     no_backups: bool,
     no_encryption: bool,
@@ -110,6 +113,7 @@ def _setup(
         overwrite=overwrite,
         new_cluster=new_cluster,
         moves=moves,
+        allows_outage=allows_outage,
         dry_run=dry_run,
         no_backups=no_backups,
         no_encryption=no_encryption,

@@ -42,6 +42,7 @@ from kvshim.machine.facts.verdict import BACKUP_ADVICE
 from kvshim.machine.root_shell import PUBLIC_UMASK, root_environment
 from kvshim.machine.services import systemd
 from kvshim.machine.services.guard import Guard, guarded, refuse_running_procedure, uninterrupted
+from kvshim.machine.services.restart_consent import RestartConsent
 from kvshim.machine.services.service_protections import refuse_new_drops
 from kvshim.machine.services.service_urls import share_url_files, unusable_url_files
 from kvshim.machine.services.systemd import ServiceError, quoted
@@ -82,7 +83,7 @@ class _Start(Enum):
     UNFINISHED = auto()
 
 
-def install_service(dialog: Dialog, arguments: Sequence[str]) -> None:
+def install_service(dialog: Dialog, arguments: Sequence[str], *, allows_outage: bool) -> None:
     """The procedure of `kvshim install-service`. Raises `KvshimError`."""
     checked_endpoint(parse_arguments(arguments).settings)
     flags = service_settings.with_service_settings(as_flags(arguments, os.environ))
@@ -98,6 +99,7 @@ def install_service(dialog: Dialog, arguments: Sequence[str]) -> None:
     allowed = refuse_new_drops([*arguments, *flags] if has_file else flags)
     if not service_settings.holds_data(data_dir) and not has_file and "name" not in loaded.given:
         flags.append(f"--name={platform.node() or loaded.config.name}")
+    RestartConsent(dialog, allows_outage).require()
     with guarded(dialog) as guard:
         install(guard, flags, data_dir, allowed)
     warn_of_failing_backups(dialog, flags)

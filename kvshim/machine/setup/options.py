@@ -21,6 +21,7 @@ class SetupOptions:
     overwrite: bool = False
     new_cluster: bool = False
     moves: bool = False
+    allows_outage: bool = False
     dry_run: bool = False
     no_backups: bool = False
     no_encryption: bool = False

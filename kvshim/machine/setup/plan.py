@@ -123,7 +123,7 @@ class SetupPlan:
         if self.new_folder:
             yield f"{self.new_folder}/, for the user {service.USER}"
         yield from (f"{path}, readable only by the user {service.USER}" for path in self.files)
-        if not self._needs_start:
+        if not self.needs_start:
             return
         if not service_state.is_known():
             yield str(systemd.UNIT_FILE)
@@ -145,7 +145,7 @@ class SetupPlan:
 
         Raises `KvshimError`.
         """
-        needs_start, config, uid = self._needs_start, self.config, self.uid
+        needs_start, config, uid = self.needs_start, self.config, self.uid
         service_user.take_uid(uid)
         os.umask(PUBLIC_UMASK)  # the service must be able to enter their directory
         # An own version comes first and a fetched one last, so that after an interruption this
@@ -188,7 +188,7 @@ class SetupPlan:
         return service_user.planned_uid(BackupUrl(url).folder if url else None, self.saved)
 
     @property
-    def _needs_start(self) -> bool:
+    def needs_start(self) -> bool:
         """Must the service be started or restarted? The node reads its files again by itself."""
         return bool(self.changed or self.credentials) or not service_state.is_running_and_enabled()
 

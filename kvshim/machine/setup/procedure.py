@@ -19,6 +19,7 @@ from kvshim.machine.facts.unfinished import Unfinished
 from kvshim.machine.migration.move import flags_for_import, own_clusters
 from kvshim.machine.services import service
 from kvshim.machine.services.guard import guarded, refuse_running_procedure
+from kvshim.machine.services.restart_consent import RestartConsent
 from kvshim.machine.setup import ordering, refusals
 from kvshim.machine.setup.actions import ACTIONS, SetupAction
 from kvshim.machine.setup.choices import (
@@ -49,6 +50,7 @@ def set_up(dialog: Dialog, options: SetupOptions, credentials: StoreCredentials)
     action = _action(
         plan, host, new_cluster=options.new_cluster, fetches=bool(member), may_move=may_move
     )
+    restart = RestartConsent(dialog, options.allows_outage)
     if action is SetupAction.CHANGE and not member:
         others = ordering.other_members(plan)
         if missed := ordering.missed_changes(dialog, plan.saved, others):
@@ -56,6 +58,8 @@ def set_up(dialog: Dialog, options: SetupOptions, credentials: StoreCredentials)
             if dry_run and missed[1].shared_changes:
                 return 0
             if not dry_run:
+                if missed[1].needs_start:
+                    restart.require()
                 complete_fetch(dialog, missed[1])
                 plan = _plan(options.given)
         _compare_with_others(dialog, options, plan, others)
@@ -78,6 +82,8 @@ def set_up(dialog: Dialog, options: SetupOptions, credentials: StoreCredentials)
             "Without --dry-run, this would write:" if files else "Nothing would change.", *files
         )
         return 0
+    if plan.needs_start:
+        restart.require()
     with guarded(dialog) as guard:
         if move is not None:
             plan.save_key()
