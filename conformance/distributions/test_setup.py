@@ -221,6 +221,21 @@ def test_member_that_joins_its_restored_cluster_keeps_its_name_and_keys(boot, tm
 
 
 @nightly
+def test_status_notes_a_server_until_it_has_joined_the_restored_cluster(boot):
+    one, two = boot(2)
+    run(one, SETUP)
+    join(one, two)
+    two.run("systemctl stop kvshim")
+    run(one, "kvshim restore --in-place")
+    assert f": {two.address} [not-joined]" in run(one, "kvshim status")
+    run(one, "kvshim status --check")
+
+    [line] = printed("join", one.run("kvshim add-node"))
+    run(two, f"{line} --yes")
+    assert ["not-joined" in run(machine, "kvshim status") for machine in (one, two)] == [False] * 2
+
+
+@nightly
 def test_reinstalled_k3s_keeps_its_new_cluster_by_a_migration(boot):
     [machine] = boot(1)
     run(machine, SETUP)

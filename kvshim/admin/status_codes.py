@@ -236,6 +236,7 @@ class StatusCode(StrEnum):
     NOT_STARTED = "not-started", CodeRule(_WARNING)
     STARTING = "starting", CodeRule(_INFO, hides_on_member=_ABSENT)
     CRASH_LOOP = "crash-loop", CodeRule(_WARNING, traits=(Trait.IMPAIRS,), covers=_UNREACHABLE)
+    NOT_JOINED = "not-joined", CodeRule(_INFO)
     NOT_ENABLED = "not-enabled", CodeRule(_WARNING)
     OWN_STORE = "own-store", CodeRule(_WARNING)
     UNFINISHED = "unfinished", CodeRule(_WARNING)

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from kvshim.admin.status import Cause, NodeStatus, Severity
 from kvshim.admin.status_codes import StatusCode
@@ -13,26 +14,51 @@ from kvshim.base.errors import KvshimError
 from kvshim.config import SetupFor
 from kvshim.config.service_variables import is_service_data_dir, service_setting
 from kvshim.machine.facts import service_state, unfinished
+from kvshim.machine.facts.replaced_clusters import awaited_clusters, note_in
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import UsedStore
+from kvshim.store.backend.member_file import MemberNote
 
 
 def with_host_causes(
     status: NodeStatus, data_dir: Path, without: Collection[StatusCode] = ()
 ) -> NodeStatus:
-    """The status of the node in `data_dir`, with the warnings about its machine."""
+    """The status of the node in `data_dir`, with the findings about its machine."""
     if os.geteuid() != 0 or not is_service_data_dir(data_dir):
         return status
     setup_for = service_setting("setup-for")
     kinds = (kind for kind in distributions.DISTRIBUTIONS if kind.value == setup_for)
     found = [cause for kind in kinds for cause in _causes(kind, status.view.member_id)]
     found = [*_unfinished(status.view.member_id), *found]
+    found += _not_joined(data_dir) if setup_for not in ("", SetupFor.NONE.value) else ()
     found = [cause for cause in found if cause.code not in without]
     if not found:
         return status
     order = list(Severity)
     causes = sorted([*status.health.causes, *found], key=lambda cause: order.index(cause.severity))
-    return replace(status, health=replace(status.health, healthy=False, causes=causes))
+    healthy = status.health.healthy and all(cause.severity is Severity.INFO for cause in found)
+    return replace(status, health=replace(status.health, healthy=healthy, causes=causes))
+
+
+def _not_joined(data_dir: Path) -> Iterator[Cause]:
+    """Only a note, since a server may never return, and a new one may have another address."""
+    if not (awaited := awaited_clusters(data_dir)):
+        return
+    own, old = note_in(data_dir), max(awaited, key=lambda note: len(note.peers or ()))
+    count = len(old.peers or ()) - len(own.peers or ())
+    absent = sorted(_hosts(old) - _hosts(own))
+    some_of = "" if len(absent) <= count else "one of " if count == 1 else f"{count} of "
+    servers = "a server has" if count == 1 else f"{count} servers have"
+    names = f": {some_of}{', '.join(absent)}" if absent else ""
+    yield StatusCode.NOT_JOINED.cause(
+        f"{servers} not joined since the restore{names}",
+        [Step("print a join command for each that should return", "kvshim add-node")],
+    )
+
+
+def _hosts(note: MemberNote) -> set[str]:
+    """Those of the other members."""
+    return {urlsplit(urls[0]).hostname or "" for urls in (note.peers or {}).values() if urls}
 
 
 def _unfinished(member_id: int) -> Iterator[Cause]:

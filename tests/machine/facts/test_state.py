@@ -10,7 +10,7 @@ from kvshim.admin.status import NOT_DIAGNOSED, Health, NodeStatus
 from kvshim.admin.status_codes import StatusCode
 from kvshim.machine.facts import causes, service_state
 from kvshim.machine.facts.state import HostState
-from kvshim.store.backend.member_file import Began
+from kvshim.store.backend.member_file import Began, MemberNote, write_member
 from tests.machine.facts.made_up import CONFIG, DROP_IN, HAS_RUN, ON_SQLITE, SERVER, MadeUpHost
 from tests.support.distributions import k0s_files, k3s_files, microk8s_files
 
@@ -88,20 +88,27 @@ def test_only_a_first_setup_begins_a_cluster(machine, state, began, begins):
 
 
 @pytest.fixture
-def codes(machine, monkeypatch):
-    """The codes that status adds to a healthy node of `setup`, as root."""
+def health(machine, monkeypatch):
+    """What status makes of a healthy node of `setup`, as root."""
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(causes, "is_service_data_dir", lambda _: True)
     monkeypatch.setattr(causes, "service_setting", lambda _: machine.kind)
     monkeypatch.setattr(service_state, "has_systemd", lambda: True)
     monkeypatch.setattr(service_state, "unit_property", lambda _: "enabled")
 
+    healthy = replace(NOT_DIAGNOSED, can_write=True, can_read=True, healthy=True)
+    status = NodeStatus(Mock(member_id=1), (), None, health=healthy)
+    return lambda: causes.with_host_causes(status, machine.data_dir).health
+
+
+@pytest.fixture
+def codes(health):
+    """The codes of the warnings that it adds."""
+
     def added():
-        healthy = replace(NOT_DIAGNOSED, can_write=True, can_read=True, healthy=True)
-        status = NodeStatus(Mock(member_id=1), (), None, health=healthy)
-        health: Health = causes.with_host_causes(status, machine.data_dir).health
-        assert (health.healthy, health.can_write) == (not health.causes, True)
-        return [cause.code for cause in health.causes]
+        found: Health = health()
+        assert (found.healthy, found.can_write) == (not found.causes, True)
+        return [cause.code for cause in found.causes]
 
     return added
 
@@ -148,3 +155,36 @@ def test_status_looks_only_as_root_and_at_a_node_of_setup(machine, codes, monkey
 def test_status_warns_of_a_disabled_service(codes, monkeypatch):
     monkeypatch.setattr(service_state, "unit_property", lambda _: "disabled")
     assert codes() == [StatusCode.NOT_ENABLED]
+
+
+def peers(*hosts: int):
+    return {host: (f"https://192.0.2.{host}:2380",) for host in hosts}
+
+
+@pytest.mark.parametrize(
+    ("began", "present", "absent"),
+    [
+        (Began.RESTORED, [], "192.0.2.2, 192.0.2.3"),
+        (Began.RESTORED, [2], "192.0.2.3"),
+        (Began.JOINED, [3], "192.0.2.2"),
+        (Began.RESTORED, [9], "one of 192.0.2.2, 192.0.2.3"),
+        (Began.RESTORED, [2, 3], None),
+        (Began.RESTORED, [2, 9], None),
+        (Began.RECOVERED, [], None),
+    ],
+)
+def test_status_notes_the_servers_that_have_not_joined_since_a_restore(
+    machine, health, *, began, present, absent
+):
+    (kept := machine.data_dir / "backups/recover-1").mkdir(parents=True)
+    write_member(kept, MemberNote(0xA, 1, peers=peers(2, 3)))
+    write_member(machine.data_dir, MemberNote(0xB, 1, began=began, peers=peers(*present)))
+    found = health()
+    assert found.healthy, "a server that never returns must not fail --check"
+    if absent is None:
+        assert not found.causes
+        return
+    (note,) = found.causes
+    assert note.code == StatusCode.NOT_JOINED
+    assert note.text.endswith(f": {absent}")
+    assert "kvshim add-node" in note.advice
