@@ -122,7 +122,7 @@ def test_members_fetch_what_is_chosen_and_what_changes(boot, tmp_path):
         assert says(refusal, wording("restarts.ends_quorum"))
     assert (process(one), settings(one)) == before
     said = at_terminal(one, "kvshim setup --backup-keep 48h", "yes", code=5)
-    assert len(said.splitlines()[-1]) < 200
+    assert re.search(r"WARNING: [^;]*\n  -> 1\. ", said), "each step has its own line"
     three.run("kvshim install-service; kvshim status --wait")
 
     one.run("kvshim remove-node node-3")

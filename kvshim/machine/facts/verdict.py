@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from kvshim.admin.status import FRONT_END, ClientView, Health, Severity, Status, View
+from kvshim.admin.status import FRONT_END, Cause, ClientView, Health, Severity, Status, View
+from kvshim.base.advice import STEP_PREFIX
 
 CANNOT_WRITE: Final = 3
 NEEDS_ATTENTION: Final = 5
@@ -41,8 +42,24 @@ def check_line(status: Status) -> str:
         if view.quorum.voters == 1:
             return f"OK: writes and reads succeed, for as long as the only {who} runs"
         return f"OK: writes and reads succeed; of {view.quorum.voters} {who}s {may_fail(view)}"
-    first, *others = (cause for cause in health.causes if cause.severity is not Severity.INFO)
-    advice, more = first.advice, f" (and {len(others)} more: kvshim status)" if others else ""
+    first, more = _first_cause(health)
+    advice = first.advice
     if (usual := first.folded().steps) and usual != first.steps:
         advice, more = "; ".join(usual), more or " (more steps: kvshim status --all)"
     return f"{verdict_word(health)}: {first.text}; {advice}{more}"
+
+
+def verdict_lines(status: Status) -> list[str]:
+    """The end of a procedure: the line of --check, but with a line for each of several steps."""
+    if not status.health.healthy:
+        first, more = _first_cause(status.health)
+        if len(steps := first.folded().advice_lines) > 1:
+            finding = f"{verdict_word(status.health)}: {first.text}{more}"
+            return [finding, *(STEP_PREFIX + step for step in steps)]
+    return [check_line(status)]
+
+
+def _first_cause(health: Health) -> tuple[Cause, str]:
+    """The most severe one, and a remark on the others."""
+    first, *others = (cause for cause in health.causes if cause.severity is not Severity.INFO)
+    return first, f" (and {len(others)} more: kvshim status)" if others else ""

@@ -14,10 +14,10 @@ from kvshim.cluster.membership.role_steps import MemberRole
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.config import Config
 from kvshim.machine.backups.slow_destination import NODE_SECONDS_MAX, waiting_for_node
-from kvshim.machine.dialog import Dialog, Said
+from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts.causes import with_host_causes
 from kvshim.machine.facts.local_node import ask_node, node_at
-from kvshim.machine.facts.verdict import CANNOT_WRITE, NEEDS_ATTENTION, check_line
+from kvshim.machine.facts.verdict import CANNOT_WRITE, NEEDS_ATTENTION, verdict_lines
 from kvshim.machine.kubernetes.sources import StoreEndpoint
 from kvshim.notifications.delivery import SEND_SECONDS_MAX
 
@@ -110,7 +110,7 @@ def verdict(
             "WARNING: the node is running, but is not fully set up: fix that, and run kvshim setup"
         )
     else:
-        dialog.say(check_line(status), kind=Said.DATA)
+        dialog.say(*verdict_lines(status))
     if not status.health.can_write:
         return CANNOT_WRITE
     return 0 if status.health.healthy and not has_failed else NEEDS_ATTENTION

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from kvshim.admin.status import NodeStatus
+from kvshim.base.advice import STEP_PREFIX
 from kvshim.base.json_values import from_json, to_json
 from kvshim.cli.cluster import status
 from kvshim.cli.main import main
@@ -17,8 +18,8 @@ from kvshim.cli.status_text import SERVICE_BACKUP_ADVICE, details
 from kvshim.cluster.joining.certificate_expiry import expiries, warnings
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.cluster.operator.status_values import alarm_values, with_diagnosis
-from kvshim.config import Config, LoadedConfig, load, service_variables
-from kvshim.machine.facts.verdict import BACKUP_ADVICE, check_line
+from kvshim.config import Config, LoadedConfig, SetupFor, load, service_variables
+from kvshim.machine.facts.verdict import BACKUP_ADVICE, check_line, verdict_lines
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pki.files import Pki
 from kvshim.store.backend.last_backup import BackupRecord, last_backup, record_backup
@@ -179,6 +180,17 @@ def test_check_line_leaves_the_steps_for_a_lost_machine_to_status() -> None:
     assert says(line, wording("diagnosis.bring_back", members="c"))
     assert line.endswith(wording("status.check_more_steps", "kvshim status --all"))
     assert len(line) < 200
+    assert verdict_lines(found) == [line]
+
+
+def test_setup_ends_with_a_line_for_each_step() -> None:
+    found = from_json(NodeStatus, ANSWER)
+    found = with_diagnosis(found, reads=True, writes=True, has_own_ca=True, setup_for=SetupFor.K3S)
+    finding, first, *others = verdict_lines(found)
+    assert finding == f"WARNING: {found.health.causes[0].text}"
+    assert says(first, wording("diagnosis.bring_back", members="c"))
+    assert others
+    assert all(line.startswith(STEP_PREFIX) for line in (first, *others))
 
 
 async def test_advice_names_members_of_one_name_by_their_ids(tmp_path, capsys):
