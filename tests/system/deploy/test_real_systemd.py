@@ -101,6 +101,22 @@ def test_unit_replaces_that_of_the_last_release_and_back(container, unit):
         container.run(f"test ! -e /proc/{before}; {KVSHIM} status --data-dir=/var/lib/kvshim")
 
 
+def test_wait_outlasts_a_pending_restart_and_names_a_failed_start(container, unit):
+    wait = f"{KVSHIM} status --wait --data-dir=/var/lib/kvshim"
+    container.restart(unit, "ExecStop=sleep 5\n")  # the old process still serves meanwhile
+    before = container.show("MainPID")
+    said = container.run(f"systemctl try-restart --no-block {UNIT}; {wait}")
+    assert said.startswith("OK: ")
+    assert container.show("MainPID") not in ("0", before)
+
+    (container.units / UNIT).write_text(
+        f"{(container.units / UNIT).read_text()}Environment=ETCD_QUOTA_BACKEND_BYTES=much\n"
+    )
+    container.run(f"systemctl daemon-reload; systemctl try-restart --no-block {UNIT}")
+    said = container.run(f"{wait} --timeout=15s 2>&1 && exit 1 || test $? = 1")
+    assert "journalctl -u kvshim" in said  # the container has no journal to quote
+
+
 def test_sandbox_lets_a_child_give_up_its_protection(container, unit):
     container.restart(
         unit, "ExecStartPre=choom -n 1000 -- renice -n 19 0\nExecStartPre=ionice -c 3 true\n"
