@@ -6,6 +6,7 @@ of its log is applied to a copy. Blocks.
 
 import heapq
 import shutil
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
@@ -17,6 +18,7 @@ from typing import Final
 from kvshim.admin.calls import COMMIT, Empty
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
+from kvshim.inspection.kubernetes.keys import DEFAULT_PREFIX, PREFIX_MARKER, Name, parse_key
 from kvshim.inspection.kubernetes.values import Decoder
 from kvshim.inspection.kubernetes.volumes import is_retained
 from kvshim.inspection.scratch import scratch_dir
@@ -29,6 +31,7 @@ from kvshim.store.backend.disk_reserve import require_space
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.member_file import MemberNote, read_member
 from kvshim.store.backend.paged_reader import PagedReader, store_in
+from kvshim.store.mvcc import auth_switch
 from kvshim.store.mvcc.offline import opened_store
 from raft.interface import Index, LogError
 from raft.paths import exists
@@ -51,8 +54,19 @@ class Effect(Enum):
 
 @dataclass(slots=True)
 class AffectedKeys:
-    count: int = 0
-    examples: list[bytes] = field(default_factory=list)
+    """The keys of one resource on which the replacement has one effect."""
+
+    by_namespace: Counter[str] = field(default_factory=Counter)
+    examples: list[Name] = field(default_factory=list)
+
+    @property
+    def count(self) -> int:
+        return self.by_namespace.total()
+
+    def add(self, name: Name) -> None:
+        self.by_namespace[name.namespace] += 1
+        if len(self.examples) < EXAMPLES_MAX:
+            self.examples.append(name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,13 +75,16 @@ class ReplacementLoss:
 
     own_revision: int
     new_revision: int
-    effects: dict[Effect, AffectedKeys]
+    effects: dict[Effect, dict[str, AffectedKeys]]
+    """By resource, which is empty for the keys that are not Kubernetes'."""
     is_continued: bool
     """The new store had this node's keys before its later writes. Added keys are not counted."""
     doubt: str
     """Why the node may have writes that were not compared; empty if it has none."""
-    unretained: Sequence[str] = ()
+    unretained: Sequence[str]
     """The PersistentVolumes that would lose the reclaim policy Retain."""
+    loses_login: bool
+    """Authentication is on here, but not in the new store."""
 
 
 def replacement_loss(data_dir: Path, new_store: Path) -> ReplacementLoss:
@@ -93,18 +110,26 @@ def _compare(data_dir: Path, new_store: Path) -> ReplacementLoss:
         state = StoreState(own, revision)
         has_revision = oldest <= revision < newest
         is_continued = has_revision and not any(_differences(state, StoreState(new, revision)))
-        effects: dict[Effect, AffectedKeys] = {}
-        unretained = []
+        effects: dict[Effect, dict[str, AffectedKeys]] = {}
+        unretained, prefix = [], _prefix_in(state)
         for key, effect, values in _differences(state, StoreState(new, newest)):
             if is_continued and effect is Effect.ADDED:
                 continue
             if effect is Effect.CHANGED and _loses_retain(key, *values):
                 unretained.append(key.rpartition(b"/")[2].decode(errors="backslashreplace"))
-            affected = effects.setdefault(effect, AffectedKeys())
-            affected.count += 1
-            if affected.count <= EXAMPLES_MAX:
-                affected.examples.append(key)
-        return ReplacementLoss(revision, newest, effects, is_continued, doubt, unretained)
+            name = parse_key(key, prefix)
+            effects.setdefault(effect, {}).setdefault(name.resource, AffectedKeys()).add(name)
+        loses_login = bool(own.meta(auth_switch.META_NAME) and not new.meta(auth_switch.META_NAME))
+        return ReplacementLoss(
+            revision, newest, effects, is_continued, doubt, unretained, loses_login
+        )
+
+
+def _prefix_in(state: StoreState) -> bytes:
+    """The API server's --etcd-prefix. Of several, the default or else the shortest."""
+    usual = DEFAULT_PREFIX + PREFIX_MARKER
+    markers = [usual] if state.get(usual) else state.keys_ending_in(PREFIX_MARKER)
+    return min(markers, key=len, default=usual).removesuffix(PREFIX_MARKER)
 
 
 def _commit_if_following(data_dir: Path) -> bool:

@@ -9,9 +9,12 @@ import pytest
 from kvshim.backup.destination.folder import Folder
 from kvshim.base.errors import KvshimError
 from kvshim.cli.data import export_data, restore
+from kvshim.inspection.replacement_loss import replacement_loss
+from kvshim.inspection.replacement_text import brief_lines
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.recovery.offline import second_writer
+from kvshim.store.mvcc.offline import opened_store
 from tests.recovery.data_dirs import plain
 from tests.support.backups import Source
 from tests.support.messages import says, wording
@@ -77,6 +80,66 @@ def test_dry_run_names_each_kind_of_lost_write(tmp_path, preview):
     assert lists(said, wording("restore.keys_replaced"), 1, "a")
     assert lists(said, wording("restore.keys_added"), 1, "b")
     assert not says(said, NO_LOSS)
+
+
+def busy_hour(prefix=b"/registry"):
+    """What matters sorts after many events and reports."""
+    keys = [b"events/shop/web.%d" % number for number in range(40)]
+    keys += [b"wgpolicyk8s.io/policyreports/team-%02d/r%d" % (n // 2, n) for n in range(40)]
+    keys += [b"%s/shop/web" % folder for folder in (b"configmaps", b"deployments", b"pods")]
+    keys += [b"longhorn.io/volumes/longhorn-system/pvc-1", b"persistentvolumes/pvc-1"]
+    keys += [b"persistentvolumeclaims/shop/photos", b"secrets/auth/tls"]
+    keys += [b"secrets/shop/database", b"secrets/shop/mail"]
+    return [put(b"%s/%s" % (prefix, key)) for key in keys]
+
+
+@pytest.mark.parametrize("prefix", [b"/registry", b"/kubernetes.io"])
+def test_losses_are_counted_by_resource_and_namespace_with_volumes_and_secrets_first(
+    tmp_path, preview, prefix
+):
+    cluster = [put(prefix + b"/namespaces/kube-system")]
+    said = preview(*site(tmp_path, cluster, [*cluster, *busy_hour(prefix)]))
+    assert said.partition(wording("restore.keys_lost"))[2].splitlines()[:11] == [
+        ": 89",
+        "  persistentvolumes: 1 (pvc-1)",
+        "  persistentvolumeclaims: 1 in shop (photos)",
+        "  secrets: 2 in shop (database, mail), 1 in auth (tls)",
+        "  volumes.longhorn.io: 1 in longhorn-system (pvc-1)",
+        "  policyreports.wgpolicyk8s.io: "
+        + "".join(f"2 in team-0{number}, " for number in range(5))
+        + "and 30 more",
+        "  configmaps: 1 in shop (web)",
+        "  deployments: 1 in shop (web)",
+        "  pods: 1 in shop (web)",
+        "  events: 40 in shop",
+        wording("restore.undo_instead"),
+    ]
+
+
+def test_brief_preview_counts_the_other_resources_in_one_line(tmp_path):
+    raw = [put(b"/bootstrap/token"), put(b"compact_rev_key")]
+    site(tmp_path, [], [*busy_hour(), *raw, put(b"a", b"new")])
+    loss = replacement_loss(tmp_path / "data", tmp_path / "source/kv-1.db")
+    assert list(brief_lines(loss))[3:8] == [
+        "  secrets: 2 in shop (database, mail), 1 in auth (tls)",
+        "  volumes.longhorn.io: 1 in longhorn-system (pvc-1)",
+        "  policyreports.wgpolicyk8s.io: 40; other keys: 2; configmaps: 1; deployments: 1; pods: 1;"
+        " and 40 more",
+        f"{wording('restore.keys_replaced')}: 1",
+        "  a",
+    ]
+
+
+def test_undo_is_not_offered_for_keys_that_are_not_objects(tmp_path, preview):
+    assert "undo" not in preview(*site(tmp_path, [], [put(b"c")])).replace(str(tmp_path), "")
+
+
+def test_preview_warns_if_the_restore_would_end_the_login(tmp_path, preview):
+    nas, data = site(tmp_path, [], [])
+    assert not says(preview(nas, data), wording("restore.loses_login"))
+    with opened_store(data / "kv-1.db") as store, store.write() as batch:
+        batch.auth_put(1, 2)
+    assert says(preview(nas, data), wording("restore.loses_login"))
 
 
 @pytest.mark.parametrize("later", [[], [put(b"c")]])
