@@ -3,16 +3,24 @@
 import os
 import re
 import subprocess
+from contextlib import closing
 
 import pytest
 
 from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
+from kvshim.advice import detection
+from kvshim.advice.findings import restore_advice
 from kvshim.advice.machine import Machine
 from kvshim.advice.next_steps import next_steps
 from kvshim.advice.runners import Runner
 from kvshim.base.advice import Needs, Step, last_error, lines, printed, under
 from kvshim.base.json_values import from_json, to_json
+from kvshim.config import load
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.store.apply.members import members_of
+from kvshim.store.backend.paged_reader import PagedReader
+from tests.backup.old_clusters import backups_of
 from tests.support.program import KVSHIM
 from tests.support.terminal import command_in, paste, steps_in
 
@@ -122,3 +130,33 @@ def test_main_process_of_a_container_advises_for_it(has_kubeadm_ca, tmp_path):
 
 def test_node_that_forgets_the_other_members_is_kept_from_beginning_empty():
     assert "--initial-cluster-state=existing" in Machine().start_alone().text
+
+
+@pytest.mark.parametrize(
+    ("flags", "address"),
+    [
+        ([], ""),
+        (["--listen-peer-urls=https://0.0.0.0:2380"], ""),
+        (["--listen-peer-urls=http://127.0.0.2:2390"], ""),
+        (["--listen-peer-urls=https://127.0.0.2:2390"], "127.0.0.2:2390"),
+        (["--initial-advertise-peer-urls=https://127.0.0.3:2380"], "127.0.0.3:2380"),
+    ],
+)
+def test_restore_on_an_empty_disk_keeps_the_peer_address(flags, address, tmp_path):
+    data, backups = tmp_path / "data", backups_of(tmp_path, Member(id=1))
+    config = load([f"--data-dir={data}", f"--backup-to={backups}", *flags], {}).config
+
+    command = restore_advice(config)[-1].command
+
+    assert ("--address" in command) is bool(address)
+    if address:
+        paste(command)
+        with closing(PagedReader(data / "kv-1.db")) as store:
+            assert [list(each.peer_urls) for each in members_of(store)] == [[f"https://{address}"]]
+
+
+def test_node_of_setup_on_an_empty_disk_is_restored_by_one_command(monkeypatch, tmp_path):
+    monkeypatch.setattr(detection, "in_service", lambda: True)
+    flags = [f"--data-dir={tmp_path}", "--backup-to=/var/backups/kvshim", "--setup-for=k3s"]
+    _mount, restore = restore_advice(load(flags, {}).config)
+    assert restore.command == "kvshim restore"
