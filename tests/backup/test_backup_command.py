@@ -88,6 +88,33 @@ def test_list_shows_restorable_times_copies_and_gaps(
     assert [each["start"] for each in found["clusters"][0]["periods"]] == [begin, again]
 
 
+def test_list_counts_short_gaps_inside_one_period(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def write() -> None:
+        source = Source(tmp_path / "source", await Folder.open(tmp_path / "place"))
+        await source.copy()
+        for seconds in (4, 11, 6, 300):
+            source.write(100)
+            await source.send()
+            source.wait(seconds)
+            source.write(10)
+            await source.begin_timeline()
+        source.close()
+
+    (place := tmp_path / "place").mkdir()
+    asyncio.run(write())
+    lines = [line.strip() for line in output_of(capsys, "list", str(place))]
+    found = json.loads("".join(output_of(capsys, "list", str(place), "-o", "json")))
+    first, _, _, fourth, last = found["clusters"][0]["periods"]
+
+    period, gap, _ = (line for line in lines[1:-1] if not line.startswith("full backup"))
+    assert period.startswith(wording("backup_list.range", begin=first["start"], end=fourth["end"]))
+    assert period.endswith(wording("backup_list.short_gaps", count=3, seconds=13))
+    assert gap == wording("backup_list.gap", seconds=302, begin=fourth["end"], end=last["start"])
+    assert sum(line.startswith("full backup") for line in lines) == 5
+
+
 def test_list_does_not_blame_the_clock_for_timelines_that_overlap(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
