@@ -150,8 +150,7 @@ def test_bucket_needs_a_key_and_is_restored_on_new_machines(boot):
     refusal = run(two, again, code=1)
     assert says(refusal, wording("setup.no_new_cluster"))
     [restore] = re.findall("`(kvshim restore .*)`", refusal)
-    said = run(two, f"{variables} {restore}")
-    run(two, f"{variables} {printed('setup', said)[0]}")
+    at_terminal(two, f"{variables} {restore}", "", "yes", "", "")
     join(two, three)
     join(two, one)  # it has a certificate of the old cluster
     for machine in (one, two, three):
@@ -236,7 +235,8 @@ def test_status_notes_a_server_until_it_has_joined_the_restored_cluster(boot):
 
 
 @nightly
-def test_reinstalled_k3s_keeps_its_new_cluster_by_a_migration(boot):
+@pytest.mark.parametrize("by_plan", [False, True], ids=["as advised", "by a plan"])
+def test_reinstalled_k3s_keeps_its_new_cluster_by_a_migration(boot, by_plan):
     [machine] = boot(1)
     run(machine, SETUP)
     machine.run("rm -r /etc/rancher/k3s")  # as its uninstaller does
@@ -245,9 +245,13 @@ def test_reinstalled_k3s_keeps_its_new_cluster_by_a_migration(boot):
     machine.kubectl("create configmap newer")
     assert "[own-store]" in run(machine, "kvshim status")
 
-    for command in procedure(run(machine, "kvshim setup", code=1), "if you want the one that"):
+    *aside, move = procedure(run(machine, "kvshim setup", code=1), "if you want the one that")
+    for command in aside:
         run(machine, command)
-    PrintedPlan([machine]).move()
+    if by_plan:
+        PrintedPlan([machine]).move()
+    else:
+        at_terminal(machine, move, "yes", "", "", "")
 
     assert "newer" in machine.config_maps()
     assert run(machine, "kvshim setup").splitlines()[-1].startswith("OK:")

@@ -41,6 +41,7 @@ from kvshim.cluster.operator.newest_data import (
     RecoveryProcedure,
 )
 from kvshim.config.service_variables import service_data_dir, service_setting, service_variables
+from kvshim.machine.facts.state import is_node_of_setup
 from kvshim.machine.kubernetes.advice import added_node_lines, new_certificate_lines
 from kvshim.node.outdated.ways_on import serve_own_data
 from kvshim.pb.kvshim.member_pb2 import Member
@@ -273,6 +274,8 @@ def _if_service_lost(data_dir: Path) -> str:
     )
     if not (url := service_setting("backup-to")):
         return advice
+    if is_node_of_setup():
+        return f"{advice}. If no other member is left, run `kvshim restore`"
     setup = NodeSetup(url, service_setting("backup-key-file"))
     here = own_machine(data_dir, setup)
     restore = here.kvshim("restore", *setup.restore_options(data_dir, ()))

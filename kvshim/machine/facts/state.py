@@ -7,7 +7,9 @@ from pathlib import Path
 from typing import Final, Self
 
 from kvshim.config import ClusterState, Config, SetupFor
+from kvshim.config.service_variables import service_data_dir, service_setting
 from kvshim.machine.facts import service_settings, service_state
+from kvshim.machine.facts.replaced_clusters import note_in
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import DistributionSettings, UsedStore
 from kvshim.machine.kubernetes.microk8s.settings import MicroK8sSettings
@@ -105,3 +107,20 @@ def forbids_new_cluster(saved: Mapping[str, str]) -> bool:
     """Have the service's settings been used with data?"""
     state = ClusterState(saved.get(STATE_FLAG) or ClusterState.NEW.value)
     return state is state.without_founding
+
+
+def is_node_of_setup() -> bool:
+    return service_setting("setup-for") not in ("", SetupFor.NONE.value)
+
+
+def can_guide_restore() -> bool:
+    """Does `kvshim restore` work without --data-dir here (ADR 0075)?"""
+    return service_state.has_systemd() and (is_node_of_setup() or _is_bare())
+
+
+def _is_bare() -> bool:
+    """An interrupted restore may have left its data."""
+    if service_setting(STATE_FLAG) or service_state.is_enabled():
+        return False
+    data_dir = service_data_dir()
+    return not service_settings.holds_data(data_dir) or note_in(data_dir).began is Began.RESTORED

@@ -39,7 +39,7 @@ def check_before_joining(
     if action in (SetupAction.JOIN_IF_OWN_DATA, SetupAction.REFUSE_BYPASSED) and not replaces:
         _refuse_foreign_data(host, token, address)
     if action is SetupAction.REFUSE_OTHER_STORE and not host.awaits_microk8s_join:
-        raise refusals.other_store(host)
+        raise refusals.other_store(host, refusals.MOVE_BY_SETUP)
     if action is SetupAction.REFUSE_BYPASSED and not host.awaits_microk8s_join:
         raise refusals.bypassed(host)
     if config.backup is None or (folder := BackupUrl(config.backup.url).folder) is None:

@@ -146,7 +146,9 @@ def _action(
     if new_cluster and host.has_data:
         raise refusals.holds_cluster(host)
     if action is SetupAction.MOVE and not (may_move and host.kubernetes.has_run):
-        raise refusals.other_store(host, names_move=not (new_cluster or fetches))
+        raise refusals.other_store(
+            host, None if new_cluster or fetches else refusals.MOVE_BY_REPEATING
+        )
     if action is SetupAction.REFUSE_BYPASSED:
         raise refusals.bypassed(host)
     if fetches and not Pki.of(host.data_dir).exists():

@@ -3,6 +3,7 @@ of kvshim's.
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -13,16 +14,24 @@ from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.base.text import shell
 from kvshim.config import SetupFor
 from kvshim.config.backup_url import BackupUrl
-from kvshim.config.service_variables import SERVICE_BACKUP_DIR, SERVICE_DATA_DIR, VARIABLES
+from kvshim.config.service_variables import (
+    SERVICE_BACKUP_DIR,
+    SERVICE_DATA_DIR,
+    VARIABLES,
+    service_data_dir,
+)
 from kvshim.config.settings_version import VERSION_FILE
 from kvshim.machine.facts.service_settings import is_installed
-from kvshim.machine.facts.state import STATE_FLAG, Host, HostState
+from kvshim.machine.facts.state import STATE_FLAG, Host, HostState, can_guide_restore
 from kvshim.machine.kubernetes.distribution import UsedStore
 from kvshim.machine.setup.fetching import peer_addresses
 from kvshim.store.backend.member_file import Began
 from raft.paths import exists
 
 _REPEAT: Final = Step("repeat this command")
+_MIGRATE: Final = Step("print the steps that move its data to kvshim", "kvshim migrate plan")
+MOVE_BY_REPEATING: Final = Step("repeat this command at a terminal, or with --move")
+MOVE_BY_SETUP: Final = Step("move its data to kvshim", "kvshim setup")
 MICROK8S_JOIN: Final = (
     Step("run `microk8s add-node` on a control plane node"),
     Step("run the printed `microk8s join` here", loses="this machine's own cluster"),
@@ -33,8 +42,8 @@ _SINGLE: Final = {
 }
 
 
-def other_store(host: Host, *, names_move: bool = False) -> KvshimError:
-    """For `HostState.OTHER_STORE`. `names_move`: the command could have moved it with a yes."""
+def other_store(host: Host, move: Step | None = None) -> KvshimError:
+    """For `HostState.OTHER_STORE`. `move` is the way for a single server, if one is left."""
     found = host.kubernetes
     has_no_cluster = not found.has_run and not found.has_store_files
     if has_no_cluster and (sign := found.sign_of_use()):
@@ -48,13 +57,9 @@ def other_store(host: Host, *, names_move: bool = False) -> KvshimError:
         return KvshimError(
             f"{found.name}'s settings name another store, so nothing was changed"
         ).with_advice([Step(f"remove that store from {files}"), _REPEAT])
-    steps = [Step("print the steps that move its data to kvshim", "kvshim migrate plan")]
-    if names_move and found.kind in _SINGLE:
-        move = "repeat this command at a terminal, or with --move"
-        steps = [
-            Step(move, condition=f"if this is {_SINGLE[found.kind]}"),
-            *under("otherwise", steps),
-        ]
+    steps = [_MIGRATE]
+    if move and found.kind in _SINGLE:
+        steps = [*under(f"if this is {_SINGLE[found.kind]}", [move]), *under("otherwise", steps)]
     steps += found.saved_plan_steps
     if found.kind is SetupFor.K3S:
         again = Step("repeat this command, and then install K3s")
@@ -79,7 +84,8 @@ def bypassed(host: Host) -> KvshimError:
     install = Step(f"install {found.name} as that command says, with the old {found.identity}")
     connect = Step("connect it again", "kvshim setup") if is_installed() else _REPEAT
     keep_ours = [*_reset(host), connect, install]
-    migrate = Step("print the steps that move its data to kvshim", "kvshim migrate plan")
+    move = replace(MOVE_BY_SETUP, command=shell("kvshim", "setup", *_data_dir_flag(host)))
+    migrate = move if found.kind in _SINGLE else _MIGRATE  # `setup` names the plan if it needs one
     steps = [
         *under(
             f"if you want the cluster that kvshim holds, and have its {found.identity}", keep_ours
@@ -103,7 +109,9 @@ def no_new_cluster(
         reason = f"{host.kubernetes.name} has used kvshim on this machine"
     else:
         reason = "the kvshim service has had data on this machine"
-    restore = shell("kvshim", "restore", "--from", source, "--data-dir", host.data_dir)
+    restore = shell("kvshim", "restore", "--from", source)
+    if not (can_guide_restore() and host.data_dir == service_data_dir()):
+        restore += f" {shell('--data-dir', host.data_dir)}"
     if key_file := settings.get("backup-key-file"):
         restore += f" {shell('--key-file', key_file)}"
     join = [

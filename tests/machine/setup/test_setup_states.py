@@ -6,10 +6,12 @@ import pytest
 
 from kvshim.base.errors import KvshimError
 from kvshim.cli.terminal import TERMINAL
+from kvshim.config import service_variables
+from kvshim.machine.facts import service_state
 from kvshim.machine.facts.service_settings import config_of
 from kvshim.machine.facts.state import HostState
 from kvshim.machine.join.joining import check_before_joining, has_been_member
-from kvshim.machine.setup import procedure
+from kvshim.machine.setup import procedure, refusals
 from kvshim.machine.setup.actions import ACTIONS, SetupAction
 from kvshim.machine.setup.plan import SetupPlan
 from kvshim.machine.setup.target import SetupTarget
@@ -94,6 +96,40 @@ def test_join_on_an_old_member_of_a_recovered_cluster_names_the_way_on(machine):
         wording("setup.replaced_cluster"),
         lambda: check_before_joining(TERMINAL, machine.config, token, VOTER, replaces=False),
     )
+
+
+@pytest.mark.parametrize(
+    ("variables", "is_guided"),
+    [
+        ("ETCD_DATA_DIR={data_dir}", True),
+        (
+            "ETCD_DATA_DIR={data_dir}\nETCD_INITIAL_CLUSTER_STATE=existing\nKVSHIM_SETUP_FOR=k3s",
+            True,
+        ),
+        ("ETCD_DATA_DIR={data_dir}\nETCD_INITIAL_CLUSTER_STATE=existing", False),
+        ("ETCD_DATA_DIR={data_dir}-other", False),
+    ],
+    ids=["bare", "node of setup", "node of install-service", "other directory"],
+)
+def test_lost_cluster_is_sent_to_the_guided_restore_where_that_works(
+    machine, monkeypatch, variables, is_guided
+):
+    machine.write({"variables": variables.format(data_dir=machine.data_dir)})
+    monkeypatch.setattr(service_variables, "VARIABLES", machine.root / "variables")
+    monkeypatch.setattr(service_state, "has_systemd", lambda: True)
+    refusal = refusals.no_new_cluster(machine.read(), {"backup-to": "/mnt/nas"}, {})
+    by_hand = "" if is_guided else f" --data-dir {machine.data_dir}"
+    assert f"`kvshim restore --from /mnt/nas{by_hand}`" in str(refusal)
+
+
+@pytest.mark.parametrize("state", [HostState.OTHER_STORE, HostState.BYPASSED])
+def test_refused_join_sends_a_single_server_to_the_move_of_setup(machine, state):
+    machine.enter(state, Began.JOINED)
+    token = token_for(machine, is_own=True)
+    with pytest.raises(KvshimError) as refusal:
+        check_before_joining(TERMINAL, machine.config, token, VOTER, replaces=False)
+    move = next(step for step in refusal.value.steps if "its data to kvshim" in step.text)
+    assert move.command.split()[:2] == ["kvshim", "setup"]
 
 
 def test_replacement_moves_the_data_by_itself(machine):
