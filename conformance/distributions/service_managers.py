@@ -94,7 +94,8 @@ def systemctl(*arguments: str) -> bool:
     unit = names[-1].removesuffix(".service")
     exists = (UNITS / f"{unit}.service").exists() or signal_unit(unit)
     if verb == "show":
-        print("active" if names[0] == "ActiveState" and signal_unit(unit) else "")
+        if "ActiveState" in names[0].split(",") and signal_unit(unit):
+            print("active" if "--value" in arguments else "ActiveState=active")
         return True
     answers = {"cat": True, "is-active": signal_unit(unit), "is-enabled": (ENABLED / unit).exists()}
     if not exists or verb in answers:

@@ -39,6 +39,7 @@ from tests.support.messages import says, wording
 
 STOP, REFUSED = block("restore-stop").strip(), (1,)
 UNFINISHED, KEPT = "/etc/kvshim/restore.unfinished", "/var/lib/kvshim/backups"
+BRINGS_BACK = rf"{wording('restore.keys_added')}: \d+\s+configmaps: \d+ in default"
 VOLUME = """
 apiVersion: v1
 kind: PersistentVolume
@@ -103,8 +104,8 @@ def go_back_alone(lab):
         output = shell.run(restore_to(moment))
         assert shell.asked == [KEY_QUESTION]
     assert re.search(r"(?m)^Warning: .*Retain.*: photos\.$", output)
-    assert "/registry/configmaps/default/object-0" in output
-    assert output.splitlines()[-1].startswith("OK")
+    assert re.search(BRINGS_BACK, output)
+    assert re.search(r"(?m)^OK.*\s+The way back", output)
     check_restored(lab)
 
 
@@ -149,7 +150,7 @@ def restore_too_early(lab):
     """It is refused while the others run, and the operator then answers no."""
     lab.notes["moment"] = moment = make_mistake(lab)
     refusal = run(lab, lab[1], restore_to(moment), REFUSED)
-    assert "/registry/configmaps/default/object-0" in refusal
+    assert re.search(BRINGS_BACK, refusal)
     stops = re.findall(r"on (\S+), stop it: `(.*)`", refusal)
     assert sorted(name for name, _ in stops) == [lab[2].name, lab[3].name]
     for node, (_, stop) in zip(lab.nodes[1:], stops, strict=True):
@@ -242,7 +243,7 @@ def restore_from_copy(lab):
     time.sleep(RPO_SECONDS)
     lab.ledger.allow_loss(time.time() - RPO_SECONDS, float("inf"))
     lab[1].run(f"cp -r {SHARE} /mnt/shared/copy")
-    lab.notes["source"] = f"/home/{USER}/copy"
+    lab.notes["source"] = "~/copy"
     lab.each(lab.nodes[1:], lambda node: node.cut_power())
     for node in lab.nodes[1:]:
         lab.destroy(node)
@@ -253,8 +254,8 @@ def restore_from_copy(lab):
     lab.each([two, three], lambda node: run(lab, node, install))
     two.run(f"mv /mnt/shared/copy /home/{USER}; chown -R {USER} /home/{USER}")
     restore = block("production-restore").strip()
-    assert says(run(lab, two, restore, REFUSED), wording("restore.still_sends"))
-    lab.notes["destination"] = LOCAL
+    refusal = run(lab, two, f"{restore} --allow-running", REFUSED)
+    assert says(refusal, wording("restore.still_sends"))
     assert says(run(lab, two, restore, REFUSED), wording("restore.members_run"))
     assert not two.succeeds("ls /var/lib/kvshim/*.db")
 

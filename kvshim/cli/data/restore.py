@@ -42,6 +42,7 @@ from kvshim.machine.backups.slow_destination import require_response
 from kvshim.machine.backups.store_credentials import (
     credentials_among,
 )
+from kvshim.machine.facts.permissions import in_users_home
 from kvshim.machine.facts.service_settings import is_installed
 from kvshim.machine.restore import restore_guided
 from kvshim.machine.restore.restore_choice import Choice, describe, say_restored, warn_if_alive
@@ -107,7 +108,7 @@ def _read_stdin(
 ) -> str | None:
     """For -, a temporary file that lasts as long as the command."""
     if source != "-" or context.resilient_parsing:
-        return source
+        return source and in_users_home(source)  # a shell leaves the ~ of --from=~/copy
     return str(context.with_resource(import_data.stdin_as_file()))
 
 

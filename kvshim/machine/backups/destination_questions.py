@@ -1,16 +1,17 @@
 """Asks at the terminal for a backup destination and its credentials."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from kvshim.backup.destination.object_settings import CLOUDS, endpoint_of, shown_value
 from kvshim.base.advice import printed
 from kvshim.base.errors import KvshimError
-from kvshim.config.backup_url import check_backup_url
+from kvshim.config.backup_url import absolute_destination, check_backup_url
 from kvshim.config.normalize import normalize_value
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR, is_service_backup_dir
 from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import service_settings
+from kvshim.machine.facts.permissions import in_users_home
 
 KEY_ID: Final = "AWS_ACCESS_KEY_ID"
 CA_FILE: Final = "AWS_CA_BUNDLE"
@@ -23,12 +24,22 @@ def ask(dialog: Dialog, question: str, default: str = "", *, is_secret: bool = F
     return dialog.ask(prompt, is_secret=is_secret)
 
 
-def ask_for_destination(
-    dialog: Dialog,
-    default: str = str(SERVICE_BACKUP_DIR),
-    question: str = "Where should backups go?",
-) -> str:
+def ask_for_destination(dialog: Dialog, default: str = str(SERVICE_BACKUP_DIR)) -> str:
     """Without a terminal, it is `default`."""
+    return _ask_for_url(dialog, "Where should backups go?", default, str)
+
+
+def ask_for_source(dialog: Dialog, default: str = str(SERVICE_BACKUP_DIR)) -> str:
+    """Only this command reads it, so it may be any path that a shell would take."""
+    return _ask_for_url(
+        dialog,
+        "Where are the backups?",
+        default,
+        lambda url: absolute_destination(in_users_home(url)),
+    )
+
+
+def _ask_for_url(dialog: Dialog, question: str, default: str, resolve: Callable[[str], str]) -> str:
     shown = "this machine" if is_service_backup_dir(default) else default
     while dialog.can_ask:
         if not (url := ask(dialog, f"{question} Give a share's folder or s3://BUCKET/PATH", shown)):
@@ -36,7 +47,7 @@ def ask_for_destination(
         if url in ("none", "this machine"):
             return str(SERVICE_BACKUP_DIR)
         try:
-            check_backup_url(url)
+            check_backup_url(url := resolve(url))
             if "://" not in url and not url.startswith("/"):
                 raise ValueError("a folder must begin with /")
         except ValueError as reason:

@@ -20,3 +20,10 @@ def refuse_unreadable(path: Path) -> None:
     """Raise `KvshimError` for a file or directory that this user may not read."""
     if not may_read(path):
         raise KvshimError(f"cannot read {path}: Permission denied: run this command with sudo")
+
+
+def in_users_home(path: str) -> str:
+    """Expand `~` as the user's shell would. Under sudo, this process has root's home."""
+    if path.partition("/")[0] == "~":
+        path = f"~{os.environ.get('SUDO_USER', '')}{path[1:]}"
+    return os.path.expanduser(path)

@@ -97,6 +97,13 @@ def say_plan(dialog: Dialog, plan: RestorePlan) -> None:
     dialog.say(WOULD_RESTORE, *_plan_lines(plan))
 
 
+def say_moment(dialog: Dialog, plan: RestorePlan) -> None:
+    """Print what would be restored, without the files that it comes from."""
+    dialog.say(f"This would restore {_moment(plan)}.")
+    if plan.target.missing:
+        dialog.say(_missing_line(plan.wanted, plan.target.missing))
+
+
 def say_damage(dialog: Dialog, rebuilt: RebuiltStore) -> None:
     """Print the full backups that were passed over."""
     for problem in rebuilt.problems:
@@ -129,13 +136,16 @@ def warn_if_alive(dialog: Dialog, plan: RestorePlan) -> None:
         )
 
 
+def _moment(plan: RestorePlan) -> str:
+    cluster = f"the cluster {plan.target.history.label}"
+    if plan.wanted.revision is not None:
+        return f"{cluster} at revision {plan.wanted.revision}"
+    return f"{cluster} as of {_when(plan.target.time_ms)}, entry {plan.target.index}"
+
+
 def _plan_lines(plan: RestorePlan) -> Iterator[str]:
     backup, target, revision = plan.backup, plan.target, plan.wanted.revision
-    cluster = f"the cluster {target.history.label}"
-    if revision is None:
-        yield f"  {cluster} as of {_when(target.time_ms)}, entry {target.index}"
-    else:
-        yield f"  {cluster} at revision {revision}"
+    yield f"  {_moment(plan)}"
     verified = "verified" if backup.verified else "not verified"
     yield (
         f"  from the full backup of {_when(backup.name.time_ms)}: revision"

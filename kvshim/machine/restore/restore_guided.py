@@ -4,12 +4,14 @@ import os
 from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from itertools import chain
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
 from kvshim.advice.machine import Machine
 from kvshim.backup.destination.destinations import DestinationError
+from kvshim.backup.restore.restore_plan import RestorePlan
 from kvshim.backup.restore.restore_selection import BackupNotFound
 from kvshim.base.advice import Step, under
 from kvshim.base.cancellation import run_cancellable
@@ -28,9 +30,15 @@ from kvshim.machine.backups.store_credentials import (
     lend,
 )
 from kvshim.machine.dialog import ALMOST_YES, Dialog
-from kvshim.machine.facts import service_settings, service_state, unfinished
+from kvshim.machine.facts import service_settings, unfinished
 from kvshim.machine.facts.replaced_clusters import awaited_clusters, note_in
-from kvshim.machine.facts.state import STATE_FLAG, Host, HostState
+from kvshim.machine.facts.state import (
+    STATE_FLAG,
+    Host,
+    HostState,
+    can_guide_restore,
+    is_node_of_setup,
+)
 from kvshim.machine.facts.unfinished import Unfinished
 from kvshim.machine.restore.restore_choice import Choice, say_plan, say_restored
 from kvshim.machine.restore.restore_flags import (
@@ -41,13 +49,19 @@ from kvshim.machine.restore.restore_flags import (
     with_old_flags,
 )
 from kvshim.machine.restore.restore_member import make_member, new_member
-from kvshim.machine.restore.restore_preview import preview_backups
+from kvshim.machine.restore.restore_preview import preview_briefly, recorded_members
 from kvshim.machine.restore.restore_questions import (
     ask_for_new_destination,
     ask_for_plan,
     check_new_destination,
 )
-from kvshim.machine.restore.restore_steps import by_hand_lines, new_cluster_lines, rejoin_lines
+from kvshim.machine.restore.restore_steps import (
+    by_hand_lines,
+    lines_after_preview,
+    new_cluster_lines,
+    rejoin_lines,
+)
+from kvshim.machine.restore.way_back import way_back_lines
 from kvshim.machine.root_shell import as_root
 from kvshim.machine.services import node_units, service, systemd
 from kvshim.machine.services.guard import Guard, guarded, refuse_running_procedure, uninterrupted
@@ -62,16 +76,16 @@ from kvshim.recovery.offline.second_writer import (
     ALLOW_RUNNING,
     RestoreSource,
     is_sent_to,
+    refuse_beside_sender,
     running_members,
 )
-from kvshim.store.backend.member_file import Began
 from kvshim.store.backend.own_files import BACKUPS_NAME
 
 IN_PLACE: Final = "--in-place"
 
 _GITOPS: Final = (
-    "If a GitOps tool such as Flux or Argo CD manages this cluster, correct its source first: it"
-    " will apply that again, even if you have suspended it since."
+    "If you use GitOps, correct its source first: it is applied again, even if you have suspended"
+    " it since."
 )
 _OTHERS_BACKUPS: Final = (
     "each member has its own backups, and another may have the moment that this one lacks: check"
@@ -104,30 +118,14 @@ class GuidedRestore:
 
 def is_offered(dialog: Dialog) -> bool:
     """Without `IN_PLACE`."""
-    return dialog.can_ask and os.geteuid() == 0 and _is_possible()
+    return dialog.can_ask and os.geteuid() == 0 and can_guide_restore()
 
 
 def how_to_get() -> str:
     """A clause for a restore that is not offered."""
-    if not _is_possible():
+    if not can_guide_restore():
         return ""
     return f", or to restore the service, run this with sudo at a terminal, or pass {IN_PLACE}"
-
-
-def _is_possible() -> bool:
-    return service_state.has_systemd() and (_is_node_of_setup() or _is_bare())
-
-
-def _is_node_of_setup() -> bool:
-    return service_setting("setup-for") not in ("", SetupFor.NONE.value)
-
-
-def _is_bare() -> bool:
-    """An interrupted restore may have left its data."""
-    if service_setting(STATE_FLAG) or service_state.is_enabled():
-        return False
-    data_dir = service_data_dir()
-    return not service_settings.holds_data(data_dir) or note_in(data_dir).began is Began.RESTORED
 
 
 def run(dialog: Dialog, request: GuidedRestore, credentials: StoreCredentials) -> int:
@@ -136,7 +134,7 @@ def run(dialog: Dialog, request: GuidedRestore, credentials: StoreCredentials) -
     data_dir = service_data_dir()
     service.check(data_dir)
     refuse_running_procedure(dialog)
-    if not _is_possible():
+    if not can_guide_restore():
         raise CommandUsageError(
             "`kvshim setup` has not made this node: stop it, and pass"
             f" {shell(f'--data-dir={data_dir}')} --replace instead of {IN_PLACE}"
@@ -144,7 +142,7 @@ def run(dialog: Dialog, request: GuidedRestore, credentials: StoreCredentials) -
     node = as_sole_member(dialog, given_flags(request.flags, data_dir, starts=False))
     _refuse_other_store(node)
     with scratch_dir() as scratch:
-        if _is_node_of_setup():
+        if is_node_of_setup():
             return _restore_node(dialog, request, node, credentials)
         return _restore_on_bare_machine(dialog, request, node, credentials, scratch)
 
@@ -164,7 +162,7 @@ def _restore_node(
     if not request.is_confirmed:
         kept, start = data_dir / BACKUPS_NAME, node_units.start_command(kind)
         dialog.say(
-            "", f"This stops {node_units.names(kind)} here, and moves the present data to {kept}."
+            f"This stops {node_units.names(kind)} here, and moves the present data to {kept}."
         )
         way_back = f"; on each machine that you have stopped, run `{start}`" if peers else ""
         dialog.confirm("restore", f"nothing was changed{way_back}", repeats=ALMOST_YES)
@@ -186,7 +184,7 @@ def _preview(
     try:
         plan = run_cancellable(choice.plan(dialog, source))
         if service_settings.holds_data(data_dir):
-            preview_backups(dialog, plan, data_dir)
+            preview_briefly(dialog, plan, data_dir)
         else:
             say_plan(dialog, plan)
     except (BackupNotFound, DestinationError) as error:
@@ -241,6 +239,8 @@ def _restore_on_bare_machine(
     say_plan(dialog, plan)
     if not choice.is_newest:
         dialog.say(_GITOPS)
+    if not (request.is_confirmed or request.allows_running):
+        _refuse_live_cluster(dialog, replace(request, source=source), node, plan)
     if node.config.backup:
         destination, of_destination = node.config.backup.url, of_source
         check_new_destination(dialog, destination, of_destination)
@@ -277,6 +277,14 @@ def _restore_on_bare_machine(
         return _set_up(dialog, node, made, of_destination, no_encryption=is_plain)
 
 
+def _refuse_live_cluster(
+    dialog: Dialog, request: GuidedRestore, node: NodeFlags, plan: RestorePlan
+) -> None:
+    """Before the further questions. The restore itself looks again."""
+    _refuse_running(request, node, list(map(Peer.of, recorded_members(dialog, plan))))
+    refuse_beside_sender(request.source or "", plan.family, dialog.say)
+
+
 def _require_key_choice(node: NodeFlags, source: str, choice: Choice) -> None:
     """As `setup` does in a script, for a new share or bucket."""
     url = node.texts.get("backup-to", "")
@@ -300,6 +308,7 @@ def _replace(
     data_dir, choice = node.config.data_dir, request.choice
     new, backups = new_member(node, request.address), RestoreSource(source, choice.point.cluster)
     has_data = service_settings.holds_data(data_dir)
+    was_previewed = has_data and is_node_of_setup()
     with (
         ExitStack() as swap,
         replacing(data_dir, guard.say, backups, allows_running=request.allows_running) as path,
@@ -309,13 +318,16 @@ def _replace(
         )  # the stopped node has sent its last changes
         made = make_member(guard, plan, path, new)
         node = with_old_flags(guard, node, made.old, made.address, starts=False)
-        if not (has_data and _is_node_of_setup()):  # only the backup knows the members
+        if not was_previewed:  # only the backup knows the members
             peers = list(map(Peer.of, made.old.members))
         _refuse_running(request, node, peers)
         say_restored(guard, plan, choice, made.rebuilt, replaces=has_data)
         swap.enter_context(uninterrupted())
         guard.commit()
-    guard.say(*new_cluster_lines(made, is_rehearsal=False))
+    if not was_previewed:
+        guard.say(*new_cluster_lines(made, is_rehearsal=False))
+    elif lines := list(lines_after_preview(made)):
+        guard.say(*lines)
     return node, made
 
 
@@ -335,7 +347,8 @@ def _set_up(
     finally:  # the other machines are stopped, whatever has failed here
         if service_setting(STATE_FLAG):
             node = NodeFlags.of(service_settings.with_service_settings([]), as_service=True)
-        dialog.say(*rejoin_lines(node, made))
+        for line in chain(rejoin_lines(node, made), way_back_lines(node.config)):
+            dialog.say(line)
 
 
 def _refuse_other_store(node: NodeFlags) -> None:
@@ -345,7 +358,7 @@ def _refuse_other_store(node: NodeFlags) -> None:
         return
     host = Host.read(replace(node.config, setup_for=kind), service_settings.saved_settings())
     if host.state is HostState.OTHER_STORE:
-        raise refusals.other_store(host)
+        raise refusals.other_store(host, refusals.MOVE_BY_SETUP)
     if host.state is HostState.BYPASSED:
         raise refusals.bypassed(host)
 

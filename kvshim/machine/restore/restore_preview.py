@@ -1,6 +1,7 @@
-"""`kvshim restore --replace --dry-run`: shows what the node would lose, and changes nothing."""
+"""Builds the store of a restore in a temporary folder, to show what the node would lose."""
 
-from contextlib import ExitStack
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -9,19 +10,48 @@ from kvshim.backup.restore.restore_plan import RestorePlan
 from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import SuccessiveBars
-from kvshim.inspection.replacement_loss import replacement_loss
-from kvshim.inspection.replacement_text import full_lines
+from kvshim.inspection.replacement_loss import ReplacementLoss, replacement_loss
+from kvshim.inspection.replacement_text import brief_lines, full_lines
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
 from kvshim.machine.dialog import Dialog
-from kvshim.machine.restore.restore_choice import say_damage, say_plan
+from kvshim.machine.restore.restore_choice import say_damage, say_moment, say_plan
+from kvshim.pb.kvshim.member_pb2 import Member
+from kvshim.store.apply.members import members_of
 from kvshim.store.backend.disk_reserve import require_space
+from kvshim.store.backend.paged_reader import PagedReader
 
 _INSTEAD: Final = ", or set TMPDIR"
+
+
+type _Wording = Callable[[ReplacementLoss], Iterable[str]]
 
 
 def preview_backups(dialog: Dialog, plan: RestorePlan, data_dir: Path) -> None:
     """Raises `KvshimError` if the backups cannot be restored."""
     say_plan(dialog, plan)
+    _compare(dialog, plan, data_dir, full_lines)
+
+
+def preview_briefly(dialog: Dialog, plan: RestorePlan, data_dir: Path) -> None:
+    """`preview_backups` for a guided restore."""
+    say_moment(dialog, plan)
+    _compare(dialog, plan, data_dir, brief_lines)
+
+
+def recorded_members(dialog: Dialog, plan: RestorePlan) -> Sequence[Member]:
+    """Those in the backup, or none if there is no space to read it. Raises `KvshimError`."""
+    with ExitStack() as stack:
+        try:
+            scratch = _scratch(plan.manifest.size + plan.backup.size, stack)
+        except KvshimError:
+            return ()
+        with suppress(NoSpaceToReplay):
+            run_cancellable(_rebuild(dialog, plan, scratch / "kv-1.db"))
+            return members_of(stack.enter_context(closing(PagedReader(scratch / "kv-1.db"))))
+    return ()
+
+
+def _compare(dialog: Dialog, plan: RestorePlan, data_dir: Path, wording: _Wording) -> None:
     with ExitStack() as stack:
         if scratch := scratch_for(dialog, plan.manifest.size + plan.backup.size, stack):
             try:
@@ -29,18 +59,22 @@ def preview_backups(dialog: Dialog, plan: RestorePlan, data_dir: Path) -> None:
             except NoSpaceToReplay as error:
                 _say_unknown(dialog, f"{error}{_INSTEAD}")
             else:
-                say_loss(dialog, data_dir, scratch / "kv-1.db")
+                say_loss(dialog, data_dir, scratch / "kv-1.db", wording)
 
 
 def scratch_for(dialog: Dialog, size: int, stack: ExitStack) -> Path | None:
     """A temporary folder. The restore itself needs none, so the lack of one is not an error."""
-    remove_leftovers()
     try:
-        scratch = stack.enter_context(scratch_dir())
-        require_space(scratch, size, instead=_INSTEAD)
+        return _scratch(size, stack)
     except KvshimError as error:
         _say_unknown(dialog, error)
         return None
+
+
+def _scratch(size: int, stack: ExitStack) -> Path:
+    remove_leftovers()
+    scratch = stack.enter_context(scratch_dir())
+    require_space(scratch, size, instead=_INSTEAD)
     return scratch
 
 
@@ -53,13 +87,15 @@ async def _rebuild(dialog: Dialog, plan: RestorePlan, path: Path) -> None:
         dialog.say(f"Missing: {rebuilt.missing}.")
 
 
-def say_loss(dialog: Dialog, data_dir: Path, new_store: Path) -> None:
+def say_loss(
+    dialog: Dialog, data_dir: Path, new_store: Path, wording: _Wording = full_lines
+) -> None:
     try:
         loss = replacement_loss(data_dir, new_store)
     except KvshimError as error:
         _say_unknown(dialog, error)
     else:
-        dialog.say(*full_lines(loss))
+        dialog.say(*wording(loss))
 
 
 def _say_unknown(dialog: Dialog, reason: KvshimError | str) -> None:

@@ -19,6 +19,7 @@ from kvshim.machine.backups.destination_questions import (
     KEY_ID,
     ask_for_destination,
     ask_for_s3_credentials,
+    ask_for_source,
     say_failure,
     with_ca_question,
 )
@@ -26,12 +27,12 @@ from kvshim.machine.backups.slow_destination import require_response
 from kvshim.machine.backups.store_credentials import StoreCredentials, lend, with_store
 from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import service_settings
+from kvshim.machine.facts.permissions import in_users_home
 from kvshim.machine.restore.restore_choice import Choice
 from kvshim.machine.services import service_user
 from kvshim.machine.setup.choices import holds_backups, prepare_folder, require_share
 from kvshim.machine.setup.credentials import require_readable_files
 
-_WHERE_FROM: Final = "Where are the backups?"
 _WHICH_KEY: Final = "Backup key, or the path of its file: "
 
 
@@ -46,7 +47,7 @@ def ask_for_plan(
     dialog: Dialog, source: str | None, choice: Choice, credentials: StoreCredentials, scratch: Path
 ) -> ReadableBackups:
     """Ask until the backups can be read. A key is saved in `scratch`. Raises `KvshimError`."""
-    url = source or ask_for_destination(dialog, question=_WHERE_FROM)
+    url = source or ask_for_source(dialog)
     credentials = _ask_for_credentials(dialog, url, credentials, again=False)
     is_key_given, typed = bool(choice.key_files), scratch / "key"
     while True:
@@ -60,12 +61,13 @@ def ask_for_plan(
             if is_key_given or not (key := dialog.ask(_WHICH_KEY, is_secret=True)):
                 raise
             write_text_durably(typed, f"{key}\n")
-            choice = replace(choice, key_files=[Path(key) if os.path.isfile(key) else typed])
+            file = in_users_home(key)
+            choice = replace(choice, key_files=[Path(file) if os.path.isfile(file) else typed])
         except (DestinationError, BackupNotFound) as error:
             if isinstance(error, BackupNotFound) and holds_backups(url):
                 raise  # only an option can choose another state
             say_failure(dialog, error)
-            url = ask_for_destination(dialog, url, _WHERE_FROM)
+            url = ask_for_source(dialog, url)
             credentials = _ask_for_credentials(dialog, url, credentials, again=True, failure=error)
 
 

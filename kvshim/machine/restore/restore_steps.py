@@ -25,6 +25,9 @@ from kvshim.node.startup.restored_peers import needs_own_ca
 from kvshim.recovery.offline.restored_member import TOKEN_SECONDS, OldCluster, RestoredMember
 
 _IN_TIME: Final = f"within {TOKEN_SECONDS // 3600} h"
+_OLD_USERS: Final = (
+    "Users, passwords and roles are those of the backup: repeat any later change to them."
+)
 
 
 def new_cluster_lines(made: RestoredMember, *, is_rehearsal: bool) -> Iterator[str]:
@@ -34,9 +37,17 @@ def new_cluster_lines(made: RestoredMember, *, is_rehearsal: bool) -> Iterator[s
     yield f"The new cluster is {made.cluster_id:x}, and starts at revision {made.revision}."
     yield "Earlier revisions are compacted, so watchers list again. Leases restart with a full TTL."
     if made.old.had_auth:
-        yield "Users, passwords and roles are those of the backup: repeat any later change to them."
+        yield _OLD_USERS
     else:
         yield "The backup requires no login. If you ran `etcdctl auth enable` later, run it again."
+
+
+def lines_after_preview(made: RestoredMember) -> Iterator[str]:
+    """Those of `new_cluster_lines` that ask for an action, and that no preview has."""
+    if made.old.had_tie_breaker:
+        yield from AFTER_A_PAIR
+    if made.old.had_auth:
+        yield _OLD_USERS
 
 
 def start_lines(flags: NodeFlags, *, starts: bool, is_rehearsal: bool = False) -> Iterator[str]:
@@ -54,8 +65,8 @@ def _setup_command(backup: BackupConfig | None) -> list[str]:
     command = as_root("kvshim setup").split()
     if backup is None or backup.url == str(SERVICE_BACKUP_DIR):
         return command
-    if command[0] == "sudo" and credentials_for(backup.url, os.environ):
-        command.insert(1, "-E")  # so that it saves the shell's credentials
+    if command[0] == "sudo" and (names := credentials_for(backup.url, os.environ)):
+        command.insert(1, f"--preserve-env={','.join(sorted(names))}")  # sudo-rs ignores -E
     return command if backup.key_file else [*command, "--no-encryption"]
 
 

@@ -5,14 +5,17 @@ conformance/real_cluster/test_restore.py has those.
 
 import asyncio
 import json
+import math
 import os
+import pwd
 import shlex
+import shutil
 import socket
 import ssl
 import subprocess
 import sys
 import threading
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -26,16 +29,19 @@ from kvshim.backup.layout.times import format_moment
 from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.cli.backup_source import use_service_credentials
 from kvshim.cli.cluster import join
-from kvshim.cli.data import backup, restore
+from kvshim.cli.data import backup, recover, restore
 from kvshim.cli.terminal import TERMINAL
 from kvshim.cluster.joining.joiner import JoinRefused
 from kvshim.config import service_variables
+from kvshim.inspection.store_source import StoreState
 from kvshim.machine.facts import service_settings, service_state, unfinished, unit_state
 from kvshim.machine.facts.replaced_clusters import replacing_options
 from kvshim.machine.join import old_cluster
 from kvshim.machine.join import procedure as join_procedure
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.restore import restore_guided
+from kvshim.machine.restore.restore_flags import NodeFlags
+from kvshim.machine.restore.restore_steps import start_lines
 from kvshim.machine.services import node_units, service
 from kvshim.machine.setup.choices import NotMounted
 from kvshim.pb.etcd.rpc_pb2 import PutRequest
@@ -45,12 +51,14 @@ from kvshim.pki.tokens import JoinToken
 from kvshim.recovery.offline import replacing, restored_member, second_writer
 from kvshim.store.apply.members import store_members
 from kvshim.store.backend.member_file import Began, MemberNote, read_member, write_member
+from kvshim.store.backend.paged_reader import PagedReader
 from tests.backup.old_clusters import commands
 from tests.machine.facts.made_up import ON_SQLITE, MadeUpHost
 from tests.support.backups import BEGIN_MS, CLUSTER, Source
 from tests.support.certs import write_certs
 from tests.support.messages import pattern, says, wording
 from tests.support.ports import free_ports
+from tests.support.terminal import paste, steps_in
 
 pytestmark = [pytest.mark.long, pytest.mark.ci]
 
@@ -234,6 +242,39 @@ def test_new_destination_of_a_node_is_checked_before_the_stop(machine):
     machine.assert_unchanged()
 
 
+def test_result_names_the_way_back_and_waits_for_the_joins_before_the_clean_up(machine):
+    machine.become_node(stopped_member())
+    back = wording("restore.way_back", command="kvshim restore --cluster c1")
+    for _ in range(2):  # as after an interruption: the cluster in between has no backups
+        output = machine.restore("--in-place", "--at", BEFORE_MISTAKE)
+        assert says(output, back)
+    assert says(output, wording("restore.clean_up", ready="all servers have joined"))
+    (delete,) = steps_in(output)
+    assert delete.loses
+
+    machine.answers = ["yes"]
+    machine.restore("--cluster", "c1")
+    with closing(PagedReader(machine.data_dir / "kv-1.db")) as store:
+        assert b"Retain" in StoreState(store, store.revisions()[1]).get(VOLUMES + b"photos").value
+
+    assert replacing_options(machine.data_dir) == ["--replace-cluster=c1"]
+    paste(delete.command)
+    assert not list(machine.data_dir.glob("backups/*"))
+    assert replacing_options(machine.data_dir) == [], "which is why the joins come first"
+
+
+@pytest.mark.parametrize("lost", ["*c1", "*.db.zst.age"], ids=["cluster", "full backup"])
+def test_result_names_no_way_back_that_the_destination_lacks(machine, lost):
+    machine.become_node()
+    copy = shutil.copytree(machine.backups, machine.root / "copy")
+    next(machine.backups.rglob(lost)).rename(machine.root / "gone")
+    output = machine.restore("--in-place", "--from", copy)
+    assert not says(output, wording("restore.way_back"))
+    assert says(output, wording("restore.clean_up", ready="everything works"))
+    (delete,) = steps_in(output)
+    assert "only copy" in delete.line
+
+
 def test_answer_no_changes_nothing_and_says_how_to_start_the_others(machine):
     machine.become_node(stopped_member())
     machine.answers = ["no"]
@@ -357,6 +398,55 @@ def test_bare_machine_takes_the_name_of_a_key_file_as_the_key(machine):
     output = machine.restore("--from", machine.backups)
     assert f"--backup-key-file={machine.key}" in machine.set_up_with
     assert "scratch" not in output
+
+
+def test_bare_machine_takes_paths_in_the_home_of_the_user_of_sudo(machine, monkeypatch):
+    back_up(machine.backups)
+    os.environ.update(SUDO_USER="ada", HOME="/root")
+    user, find = SimpleNamespace(pw_dir=str(machine.root)), pwd.getpwnam
+    monkeypatch.setattr(pwd, "getpwnam", lambda name: user if name == "ada" else find(name))
+    assert "the cluster c1 " in machine.restore(
+        "--from=~/backups", "--key-file", machine.key, "--dry-run"
+    )
+    machine.answers = ["~/backups", "~/key", "", "yes"]
+    output = machine.restore()
+    assert f"kvshim restore --from {machine.backups}" in output
+    assert f"--backup-key-file={machine.key}" in machine.set_up_with
+
+
+def test_bare_machine_refuses_a_member_that_answers_before_any_further_question(
+    machine, other_member
+):
+    back_up(machine.backups, peer_url=other_member)
+    machine.answers = [str(machine.backups), KEY]
+    with pytest.raises(KvshimError, match=pattern(wording("restore.members_run"))) as refusal:
+        machine.restore()
+    assert refusal.value.steps[-2].command == f"kvshim restore --from {machine.backups}"
+    assert not machine.data_dir.exists()
+
+
+def test_bare_machine_refuses_a_source_that_still_grows_before_any_question(machine, monkeypatch):
+    back_up(machine.backups)
+    monkeypatch.setattr(second_writer, "STOPPED_SECONDS", math.inf)
+    monkeypatch.setattr(second_writer, "is_sent_to", lambda url, *_: url == str(machine.backups))
+    with pytest.raises(KvshimError, match="still sends backups"):
+        machine.restore("--from", machine.backups, "--key-file", machine.key)
+    assert not machine.questions
+
+
+def test_recover_on_an_empty_disk_sends_a_node_of_setup_to_the_guided_restore(machine):
+    machine.save(KVSHIM_SETUP_FOR="k3s", KVSHIM_BACKUP_TO=machine.backups)
+    machine.data_dir.mkdir()
+    with pytest.raises(KvshimError, match="run `kvshim restore`"):
+        recover.run([f"--data-dir={machine.data_dir}"])
+
+
+def test_printed_setup_names_the_variables_that_sudo_must_keep(machine):
+    os.environ.update(SUDO_USER="ada", AWS_ACCESS_KEY_ID="dummy", AWS_SECRET_ACCESS_KEY="dummy")
+    flags = NodeFlags.of(["--setup-for=k3s", "--backup-to=s3://backups/k3s"], as_service=True)
+    _, command = start_lines(flags, starts=False)
+    names = "AWS_ACCESS_KEY_ID,AWS_SECRET_ACCESS_KEY"
+    assert command.split()[:4] == ["sudo", f"--preserve-env={names}", "kvshim", "setup"]
 
 
 def test_bare_machine_checks_the_new_destination_before_it_restores(machine):
