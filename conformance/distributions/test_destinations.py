@@ -17,6 +17,8 @@ SETUP, BUCKET, FOLDER = "kvshim setup --for k3s", "s3://backups/k3s", "/var/nas/
 TO_SHARE = f"{SETUP} --backup-to {FOLDER} --no-encryption"
 KEY_ID, SECRET = "GK" + "1d" * 12, "5e" * 32
 NEW_ID, NEW_SECRET = "GK" + "2d" * 12, "6e" * 32
+PAUSE = "pause"
+"""Not an answer: the restore watches the backups before its next question."""
 GARAGE = f"""
 metadata_dir = "/var/garage/meta"
 data_dir = "/var/garage/data"
@@ -36,7 +38,9 @@ def run(machine: Machine, command: str, *answers: str, code: int = 0) -> str:
     typed = "".join(f"{answer}\n" for answer in answers)
     terminal = f"script -E never -qec {shlex.quote(command)} /dev/null"
     # `getpass` discards what was typed ahead.
-    keyboard = 'while read -r line; do sleep 2; echo "$line"; done'
+    keyboard = (
+        f'while read -r line; do sleep 2; [[ $line = {PAUSE} ]] && sleep 15 || echo "$line"; done'
+    )
     output = machine.run(f"{keyboard} | {terminal}" if answers else command, typed, code)
     print(f"{machine.name}# {command}\n{output}")
     assert not re.search("|".join((KEY_ID, SECRET, NEW_ID, NEW_SECRET)), output)
@@ -154,7 +158,7 @@ def test_restore_tries_a_new_bucket_first_and_reads_the_old_one_with_its_own_key
 
     source = BUCKET, endpoint, "garage", KEY_ID, SECRET
     typo, right = ("s3://othre/k3s", "", "", NEW_ID, NEW_SECRET), ("s3://other/k3s", *[""] * 4)
-    run(new, "kvshim restore", *source, *typo, *right, "yes", "yes", "", "")
+    run(new, "kvshim restore", *source, PAUSE, *typo, *right, "yes", "yes", "", "")
 
     new.run(f"grep -q {NEW_ID} /etc/default/kvshim")
 

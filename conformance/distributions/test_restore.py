@@ -82,7 +82,7 @@ def test_restore_fits_one_screen_and_its_way_back_and_clean_up_work(boot):
     assert machine.config_maps() == ["changed", "new"]
 
     files, backups = steps_in(said)
-    assert "the way back" in backups.line
+    assert says(backups.line, wording("restore.loses_way_back"))
     at_terminal(machine, f"{files.command}; {backups.command}", "yes", "yes")
     assert machine.run("ls /var/lib/kvshim/backups") == ""
     assert machine.run("kvshim backup list").count("Cluster ") == 1

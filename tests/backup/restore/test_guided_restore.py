@@ -429,7 +429,7 @@ def test_bare_machine_refuses_a_source_that_still_grows_before_any_question(mach
     back_up(machine.backups)
     monkeypatch.setattr(second_writer, "STOPPED_SECONDS", math.inf)
     monkeypatch.setattr(second_writer, "is_sent_to", lambda url, *_: url == str(machine.backups))
-    with pytest.raises(KvshimError, match="still sends backups"):
+    with pytest.raises(KvshimError, match=pattern(wording("outdated.restore_beside_sender"))):
         machine.restore("--from", machine.backups, "--key-file", machine.key)
     assert not machine.questions
 

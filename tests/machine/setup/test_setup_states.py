@@ -128,7 +128,7 @@ def test_refused_join_sends_a_single_server_to_the_move_of_setup(machine, state)
     token = token_for(machine, is_own=True)
     with pytest.raises(KvshimError) as refusal:
         check_before_joining(TERMINAL, machine.config, token, VOTER, replaces=False)
-    move = next(step for step in refusal.value.steps if "its data to kvshim" in step.text)
+    (move,) = (step for step in refusal.value.steps if step.text == refusals.MOVE_BY_SETUP.text)
     assert move.command.split()[:2] == ["kvshim", "setup"]
 
 
