@@ -214,11 +214,11 @@ def test_interrupted_procedure(server, prepare, interruption):
 
         if interruption in ("hang-up", "unread"):
             assert_finished(server, procedure)
-            verdict = server.run("tail -n 1 /run/kvshim.out")
-            assert re.match("OK|WARNING", verdict)
+            said = server.run("cat /run/kvshim.out")
+            assert re.search(r"(?m)^(OK|WARNING).*(\nThe way back(?s:.*))?\s*\Z", said)
             if interruption == "unread":
                 terminal.read_again()
-                terminal.wait_for(lambda: verdict in terminal.shown)
+                terminal.wait_for(lambda: said.splitlines()[-1] in terminal.shown)
         elif interruption == "kill":
             said = server.status()
             assert says(said, wording("procedure.unfinished"))
@@ -253,7 +253,7 @@ def test_restore_waits_for_a_k3s_that_had_crashed(server):
     server.become_node()
     server.run("systemd-run --property=After=k3s.service sleep infinity; systemctl stop kvshim")
     wait_until(lambda: int(server.container.show("NRestarts", "k3s")) >= 3, 90)
-    assert server.run("kvshim restore --in-place").splitlines()[-1].startswith("OK")
+    assert "\nOK" in server.run("kvshim restore --in-place")
 
 
 def test_k3s_that_fails_after_a_restore_shows_its_cause_and_status_warns(server):
