@@ -34,7 +34,7 @@ for name in {FILES}:
     setattr(unfinished, name, folder / name)
 
 def step(name):
-    wait = "touch $0.began; until test -e $0.may-end; do sleep 0.05; done; touch $0"
+    wait = "touch $0.began; while [ -e $0.began -a ! -e $0.may-end ]; do sleep 0.05; done; touch $0"
     subprocess.run(["sh", "-c", wait, name], cwd=folder, check=True)
 
 with guarded(TERMINAL) as guard:
