@@ -18,7 +18,7 @@ from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import service_settings
 from kvshim.machine.facts.state import Host
 from kvshim.machine.services import service_user
-from kvshim.machine.services.guard import Guard
+from kvshim.machine.services.guard import ProcedureGuard
 from kvshim.machine.setup import ordering, refusals
 from kvshim.machine.setup.actions import ACTIONS, SetupAction
 from kvshim.machine.setup.choices import NotMounted, prepare_folder, require_share
@@ -93,7 +93,12 @@ def _refuse_foreign_data(host: Host, token: JoinToken, address: str) -> None:
 
 
 def complete_join(
-    guard: Guard, flags: Sequence[str], address: str, joined: Joined | None, *, was_member: bool
+    guard: ProcedureGuard,
+    flags: Sequence[str],
+    address: str,
+    joined: Joined | None,
+    *,
+    was_member: bool,
 ) -> int:
     """Set up a node that has joined through `address`, and return the exit code.
 

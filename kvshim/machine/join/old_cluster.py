@@ -15,7 +15,7 @@ from kvshim.config import Config
 from kvshim.machine.dialog import ALMOST_YES, Dialog
 from kvshim.machine.facts.local_node import ask_node
 from kvshim.machine.services import node_units, service
-from kvshim.machine.services.guard import Guard, uninterrupted
+from kvshim.machine.services.guard import ProcedureGuard, uninterrupted
 from kvshim.pki.tokens import JoinToken
 from kvshim.recovery.comparison.data_survey import compare_now
 from kvshim.recovery.directory.data_dir_facts import gather
@@ -45,7 +45,7 @@ def agree(dialog: Dialog, config: Config, token: JoinToken, address: str, *, ask
         dialog.confirm(repeats=ALMOST_YES)
 
 
-def set_aside(guard: Guard, config: Config) -> None:
+def set_aside(guard: ProcedureGuard, config: Config) -> None:
     """Stop the services, and move the data, which commits. Raises `KvshimError`."""
     node_units.stop(guard, config.setup_for)
     with closing(service.open_between_starts(guard, config.data_dir)) as directory:

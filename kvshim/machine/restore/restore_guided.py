@@ -64,7 +64,12 @@ from kvshim.machine.restore.restore_steps import (
 from kvshim.machine.restore.way_back import way_back_lines
 from kvshim.machine.root_shell import as_root
 from kvshim.machine.services import node_units, service, systemd
-from kvshim.machine.services.guard import Guard, guarded, refuse_running_procedure, uninterrupted
+from kvshim.machine.services.guard import (
+    ProcedureGuard,
+    guarded,
+    refuse_running_procedure,
+    uninterrupted,
+)
 from kvshim.machine.setup import refusals
 from kvshim.machine.setup.options import SetupOptions
 from kvshim.machine.setup.procedure import set_up
@@ -166,7 +171,7 @@ def _restore_node(
         )
         way_back = f"; on each machine that you have stopped, run `{start}`" if peers else ""
         dialog.confirm("restore", f"nothing was changed{way_back}", repeats=ALMOST_YES)
-    dialog.say("If this is interrupted, repeat it with:", f"  {as_root(request.command)}")
+    dialog.say("After Ctrl-C or an error, repeat it with:", f"  {as_root(request.command)}")
     with guarded(dialog) as guard:
         guard.begin(Unfinished("the restore", request.command))
         request = replace(request, address=request.address or _given_address(node))
@@ -255,7 +260,7 @@ def _restore_on_bare_machine(
     if not request.is_confirmed:
         dialog.confirm("restore", repeats=ALMOST_YES)
     repeated = replace(request, source=source).command
-    dialog.say("If this is interrupted, repeat it with:", f"  {as_root(repeated)}")
+    dialog.say("After Ctrl-C or an error, repeat it with:", f"  {as_root(repeated)}")
     with ExitStack() as stack:
         guard = stack.enter_context(guarded(dialog))
         guard.begin(Unfinished("the restore", repeated))
@@ -298,7 +303,7 @@ def _require_key_choice(node: NodeFlags, source: str, choice: Choice) -> None:
 
 
 def _replace(
-    guard: Guard,
+    guard: ProcedureGuard,
     request: GuidedRestore,
     source: str,
     node: NodeFlags,
@@ -313,9 +318,8 @@ def _replace(
         ExitStack() as swap,
         replacing(data_dir, guard.say, backups, allows_running=request.allows_running) as path,
     ):
-        plan = run_cancellable(
-            choice.plan(guard, source)
-        )  # the stopped node has sent its last changes
+        # Again, since the stopped node has sent its last changes.
+        plan = run_cancellable(choice.plan(guard, source))
         made = make_member(guard, plan, path, new)
         node = with_old_flags(guard, node, made.old, made.address, starts=False)
         if not was_previewed:  # only the backup knows the members

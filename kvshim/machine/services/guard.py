@@ -3,13 +3,13 @@
 A procedure checks and asks first, and then enters `guarded`. Inside:
 
 - Nothing depends on the terminal. Hang-ups are ignored, output goes through a file, and the
-  `Guard` is a `Dialog` that cannot ask.
+  `ProcedureGuard` is a `Dialog` that cannot ask.
 - Before each change, the procedure passes its inverse to `on_undo`. Any exception, Ctrl-C among
   them, runs these, the latest first. `commit` forgets them.
 - From `begin` to `finish`, a note on disk lets `kvshim status` warn after a kill or a power cut.
 - A lock refuses a second procedure.
 
-A procedure that is passed a `Guard` continues inside it. Needs root.
+A procedure that is passed a `ProcedureGuard` continues inside it. Needs root.
 """
 
 import fcntl
@@ -42,7 +42,7 @@ _LOCK_TRIES: Final = 10
 """`kvshim status` holds the lock for a moment, to test it."""
 
 
-class Guard:
+class ProcedureGuard:
     """The `Dialog` inside `guarded`, and the way back."""
 
     can_ask = False
@@ -111,12 +111,12 @@ class Guard:
 
 
 @contextmanager
-def guarded(dialog: Dialog) -> Iterator[Guard]:
+def guarded(dialog: Dialog) -> Iterator[ProcedureGuard]:
     """Raises `KvshimError` beside another procedure."""
-    if isinstance(dialog, Guard):
+    if isinstance(dialog, ProcedureGuard):
         yield dialog
         return
-    guard = Guard(dialog)
+    guard = ProcedureGuard(dialog)
     # The lock is released before the wait for the terminal.
     with ExitStack() as ending, ExitStack() as output, ExitStack() as stack:
         with os_errors_as(KvshimError, f"cannot write to {unfinished.LOCK.parent}"):
@@ -136,7 +136,7 @@ def guarded(dialog: Dialog) -> Iterator[Guard]:
 
 def refuse_running_procedure(dialog: Dialog) -> None:
     """Raise the `KvshimError` of `guarded`, before any question is asked."""
-    if not isinstance(dialog, Guard) and unfinished.is_running():
+    if not isinstance(dialog, ProcedureGuard) and unfinished.is_running():
         raise _is_running()
 
 

@@ -13,7 +13,7 @@ from kvshim.machine.facts import unfinished
 from kvshim.machine.facts.service_state import journal, systemctl
 from kvshim.machine.facts.unit_state import unit_state
 from kvshim.machine.services import systemd
-from kvshim.machine.services.guard import Guard
+from kvshim.machine.services.guard import ProcedureGuard
 from kvshim.machine.services.systemd import ServiceError
 from raft.paths import exists
 
@@ -41,7 +41,7 @@ def start_command(kind: SetupFor) -> str:
     return shell("systemctl", "enable", "--now", *reversed(_units(kind)))
 
 
-def stop(guard: Guard, kind: SetupFor) -> None:
+def stop(guard: ProcedureGuard, kind: SetupFor) -> None:
     """Also disable the units, or a reboot would start them on the old data.
 
     Raises `ServiceError`.
@@ -59,7 +59,7 @@ def stop(guard: Guard, kind: SetupFor) -> None:
         systemd.control("disable", "--now", unit)
 
 
-def mark_unfinished(guard: Guard) -> None:
+def mark_unfinished(guard: ProcedureGuard) -> None:
     """Let the next `setup` or join start K3s. Raises `ServiceError`."""
     if not exists(unfinished.RESTORE):
         guard.on_undo(partial(systemd.remove, unfinished.RESTORE))

@@ -41,7 +41,12 @@ from kvshim.machine.facts.local_node import node_at
 from kvshim.machine.facts.verdict import BACKUP_ADVICE
 from kvshim.machine.root_shell import PUBLIC_UMASK, root_environment
 from kvshim.machine.services import systemd
-from kvshim.machine.services.guard import Guard, guarded, refuse_running_procedure, uninterrupted
+from kvshim.machine.services.guard import (
+    ProcedureGuard,
+    guarded,
+    refuse_running_procedure,
+    uninterrupted,
+)
 from kvshim.machine.services.restart_consent import RestartConsent
 from kvshim.machine.services.service_protections import refuse_new_drops
 from kvshim.machine.services.service_urls import share_url_files, unusable_url_files
@@ -225,7 +230,7 @@ def open_between_starts(dialog: Dialog, data_dir: Path) -> DataDir:
 
 
 def install(
-    guard: Guard,
+    guard: ProcedureGuard,
     flags: Sequence[str],
     data_dir: Path,
     credentials: Mapping[str, str] | None = None,

@@ -26,7 +26,7 @@ from kvshim.machine.facts.state import Host, HostState
 from kvshim.machine.kubernetes.sources import StoreEndpoint
 from kvshim.machine.root_shell import as_root
 from kvshim.machine.services import after_stop, node_units, systemd
-from kvshim.machine.services.guard import Guard, guarded
+from kvshim.machine.services.guard import ProcedureGuard, guarded
 from kvshim.machine.setup import certificate, checks, refusals
 from kvshim.machine.setup.moving import SetupMove
 from kvshim.machine.setup.plan import SetupPlan
@@ -55,7 +55,12 @@ def described(plan: SetupPlan, host: Host) -> Iterator[str]:
 
 
 def complete(
-    guard: Guard, plan: SetupPlan, host: Host, *, has_fetched: bool, move: SetupMove | None = None
+    guard: ProcedureGuard,
+    plan: SetupPlan,
+    host: Host,
+    *,
+    has_fetched: bool,
+    move: SetupMove | None = None,
 ) -> int:
     """Carry out the plan, and return the exit code. Raises `KvshimError`."""
     config, target, was_node = plan.config, SetupTarget(host), host.state is HostState.NODE

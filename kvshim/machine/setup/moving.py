@@ -21,7 +21,7 @@ from kvshim.machine.migration.move import Move
 from kvshim.machine.migration.other_disk import other_disk_warnings
 from kvshim.machine.migration.plan_text import save_plan, way_back_lines, wrapped
 from kvshim.machine.migration.way_back import way_back
-from kvshim.machine.services.guard import Guard
+from kvshim.machine.services.guard import ProcedureGuard
 from kvshim.machine.services.node_units import say_cause
 from kvshim.machine.setup import refusals
 from kvshim.machine.setup.fetching import peer_addresses
@@ -75,7 +75,7 @@ class SetupMove:
                 return cls(move, None, may_be_written=not is_new)
         return None
 
-    def switch(self, guard: Guard) -> None:
+    def switch(self, guard: ProcedureGuard) -> None:
         """Switch the distribution to an import, which `setup` then serves.
 
         The guard is not committed: until a key is written, the move goes back after an error.
@@ -124,7 +124,7 @@ class SetupMove:
         if found.leftover() is None:
             dialog.say(f"The old store is set aside. The way back to it is in {found.plan_file}.")
 
-    def _give_up(self, guard: Guard) -> None:
+    def _give_up(self, guard: ProcedureGuard) -> None:
         move, found = self.move, self.move.found
         if self.procedure is not None and not move.is_switched():
             move.resume()

@@ -27,7 +27,7 @@ from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import service_settings, service_state
 from kvshim.machine.root_shell import PUBLIC_UMASK
 from kvshim.machine.services import service, service_user, systemd
-from kvshim.machine.services.guard import Guard
+from kvshim.machine.services.guard import ProcedureGuard
 from raft.paths import exists
 
 
@@ -140,7 +140,7 @@ class SetupPlan:
         if (text := self.files.get(path := MANAGED_FILES[KEY_FLAG])) is not None:
             _write_secret(path, text)
 
-    def carry_out(self, guard: Guard) -> None:
+    def carry_out(self, guard: ProcedureGuard) -> None:
         """Write the files, and start the service, or restart it if it would miss a change.
 
         Raises `KvshimError`.
