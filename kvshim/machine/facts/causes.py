@@ -64,7 +64,7 @@ def _hosts(note: MemberNote) -> set[str]:
 def _unfinished(member_id: int) -> Iterator[Cause]:
     with suppress(OSError):
         if warning := unfinished.warning():
-            yield StatusCode.UNFINISHED.cause(warning[0], [warning[1]], member_id)
+            yield StatusCode.UNFINISHED.cause(*warning, member_id)
 
 
 def _causes(kind: SetupFor, member_id: int) -> Iterator[Cause]:

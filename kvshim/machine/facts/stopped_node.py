@@ -37,7 +37,7 @@ def explained(error: NoAnswer, data_dir: Path) -> KvshimError:
         if (is_service_data_dir(data_dir) or not exists(data_dir)) and (
             warning := unfinished.warning()
         ):
-            return NoAnswer(warning[0]).with_advice([warning[1]])
+            return NoAnswer(warning[0]).with_advice(warning[1])
     if is_service_data_dir(data_dir) and (found := _awaiting_move(data_dir)):
         finish = Step("finish it", "kvshim setup")
         return NoAnswer(f"the move of {found.name} to kvshim is not finished").with_advice([finish])

@@ -64,12 +64,15 @@ def wait_step() -> Step:
     return Step("wait for it, and read its output", shell("tail", "-n", "50", OUTPUT))
 
 
-def warning() -> tuple[str, Step] | None:
+def forget_command() -> str:
+    return shell("rm", "-f", NOTE, RESTORE)
+
+
+def warning() -> tuple[str, list[Step]] | None:
     """The finding for `kvshim status`, and its advice. Raises `OSError`."""
     if (note := noted()) is None:
         return None
-    return (
-        (f"{note.what} is still running", wait_step())
-        if is_running()
-        else (note.finding, note.step)
-    )
+    if is_running():
+        return f"{note.what} is still running", [wait_step()]
+    given_up = "if you have given it up, and Kubernetes runs"
+    return note.finding, [note.step, Step("end this warning", forget_command(), condition=given_up)]

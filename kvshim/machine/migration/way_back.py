@@ -6,6 +6,7 @@ from typing import Final
 
 from kvshim.base.text import shell
 from kvshim.config.service_variables import VARIABLES
+from kvshim.machine.facts import unfinished
 from kvshim.machine.kubernetes.steps import (
     Distribution,
     Machines,
@@ -53,6 +54,7 @@ def remove_kvshim(*paths: Path) -> list[str]:
         _for_each(
             [VARIABLES, *paths], f'test ! -e "$path" || mv -T --backup=t "$path"{{,{ABANDONED}}}'
         ),
+        unfinished.forget_command(),
     ]
 
 

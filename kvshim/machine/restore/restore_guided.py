@@ -120,6 +120,11 @@ class GuidedRestore:
         words += [ALLOW_RUNNING] * self.allows_running + [IN_PLACE] * self.is_confirmed
         return shell("kvshim", "restore", *words, *(["--", *self.flags] if self.flags else []))
 
+    @property
+    def note(self) -> Unfinished:
+        """Its command shows the loss and asks, since it may be run much later."""
+        return Unfinished("the restore", replace(self, is_confirmed=False).command)
+
 
 def is_offered(dialog: Dialog) -> bool:
     """Without `IN_PLACE`."""
@@ -173,12 +178,13 @@ def _restore_node(
         dialog.confirm("restore", f"nothing was changed{way_back}", repeats=ALMOST_YES)
     dialog.say("After Ctrl-C or an error, repeat it with:", f"  {as_root(request.command)}")
     with guarded(dialog) as guard:
-        guard.begin(Unfinished("the restore", request.command))
+        guard.begin(request.note)
         request = replace(request, address=request.address or _given_address(node))
         node_units.stop(guard, kind)
         node, made = _replace(guard, request, source, node, peers)
         guard.commit(unfinished.AFTER_SWAP)
-        return _set_up(guard, node, made, credentials)
+        is_plain = node.texts.get(KEY_FLAG) == ""
+        return _set_up(guard, node, made, credentials, no_encryption=is_plain)
 
 
 def _preview(
@@ -259,11 +265,11 @@ def _restore_on_bare_machine(
     node = with_backups(node, destination, choice.key_file)
     if not request.is_confirmed:
         dialog.confirm("restore", repeats=ALMOST_YES)
-    repeated = replace(request, source=source).command
-    dialog.say("After Ctrl-C or an error, repeat it with:", f"  {as_root(repeated)}")
+    repeated = replace(request, source=source)
+    dialog.say("After Ctrl-C or an error, repeat it with:", f"  {as_root(repeated.command)}")
     with ExitStack() as stack:
         guard = stack.enter_context(guarded(dialog))
-        guard.begin(Unfinished("the restore", repeated))
+        guard.begin(repeated.note)
         systemd.make_parent(node.config.data_dir)
         lend(of_source)
         node, made = _replace(guard, replace(request, choice=choice), source, node, ())

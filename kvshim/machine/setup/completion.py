@@ -67,8 +67,9 @@ def complete(
     needs_certificate = _needs_certificate(config, target)
     follows_plan = move is None and target.has_run and host.kubernetes.awaits_certificate
     plan.carry_out(guard)
-    if move is None:
-        guard.commit()
+    is_restored = exists(unfinished.RESTORE)
+    if move is None:  # a second restore would now lose writes
+        guard.commit(unfinished.AFTER_SWAP if is_restored else None)
     after_stop.install(config.setup_for)
     status = checks.wait_for_data(guard, config)
     if needs_certificate:
@@ -77,7 +78,6 @@ def complete(
     target.write_settings(config)
     if move is not None:
         move.start_api_server(guard)
-    is_restored = exists(unfinished.RESTORE)
     failures = list(_finish_restore(guard, target, status)) if is_restored else []
     if move is None:
         guard.finish()

@@ -44,8 +44,9 @@ class SetupOptions:
         switches = self.no_backups or self.no_encryption or self.new_key or self.new_cluster
         return bool(switches or self.credentials_file or self.given.keys() & FETCHED_FLAGS)
 
-    def command(self, *more: str) -> str:
-        """Repeats this one after an interruption, by when a new cluster may have begun."""
+    @property
+    def command(self) -> str:
+        """Repeats this one after an interruption. It asks again before a move or an outage."""
         switches = {
             "--overwrite": self.overwrite,
             "--no-backups": self.no_backups,
@@ -56,4 +57,4 @@ class SetupOptions:
         values = {"from": self.member, "credentials-file": file}
         flags = {**{name: value for name, value in values.items() if value}, **self.given}
         words = [*filter(switches.get, switches), *(f"--{n}={text}" for n, text in flags.items())]
-        return shell("kvshim", "setup", *more, *words)
+        return shell("kvshim", "setup", *words)

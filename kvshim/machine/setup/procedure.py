@@ -87,11 +87,11 @@ def set_up(dialog: Dialog, options: SetupOptions, credentials: StoreCredentials)
     with guarded(dialog) as guard:
         if move is not None:
             plan.save_key()
-            guard.begin(Unfinished("the move to kvshim", options.command("--move")))
+            guard.begin(Unfinished("the move to kvshim", options.command))
             move.switch(guard)
             host = Host.read(plan.config, plan.saved)
         elif unfinished.noted() is None:  # that of an earlier procedure says more
-            guard.begin(Unfinished("the setup", options.command()))
+            guard.begin(Unfinished("the setup", options.command))
         return complete(guard, plan, host, has_fetched=bool(member), move=move)
 
 

@@ -275,6 +275,22 @@ def test_result_names_no_way_back_that_the_destination_lacks(machine, lost):
     assert "only copy" in delete.line
 
 
+def test_node_takes_the_advised_flag_for_a_new_destination_without_a_key(machine, monkeypatch):
+    machine.become_node()
+    monkeypatch.setattr(restore_guided, "check_new_destination", lambda *_: None)
+    flags = ("--backup-to=/mnt/new", "--backup-key-file=")
+    machine.restore("--in-place", "--key-file", machine.key, "--", *flags)
+    assert "--no-encryption" in machine.set_up_with
+
+
+def test_command_that_status_names_for_a_scripts_restore_asks_first(machine, monkeypatch):
+    machine.become_node()
+    noted = []
+    monkeypatch.setattr(node_units, "stop", lambda *_: noted.append(unfinished.noted().command))
+    machine.restore("--in-place", "--at", BEFORE_MISTAKE)
+    assert noted == [f"kvshim restore --at {BEFORE_MISTAKE}"]
+
+
 def test_answer_no_changes_nothing_and_says_how_to_start_the_others(machine):
     machine.become_node(stopped_member())
     machine.answers = ["no"]

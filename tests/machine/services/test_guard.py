@@ -103,9 +103,11 @@ def test_second_procedure_is_refused_and_a_killed_one_is_noted(terminal):
     with pytest.raises(KvshimError, match=beside), guarded(TERMINAL):
         pass
     terminal.kill()
-    finding, step = unfinished.warning()
+    finding, (step, forget) = unfinished.warning()
     assert says(finding, wording("procedure.unfinished", what=NOTE.what))
     assert step.command == NOTE.command
+    subprocess.run(forget.command, shell=True, check=True)
+    assert unfinished.warning() is None
 
 
 def test_redirected_streams_stay_apart(tmp_path):
@@ -152,7 +154,7 @@ def test_failed_way_back_continues_and_keeps_the_note(capsys):
 
 def test_restore_that_0_8_0_has_left_is_finished_by_setup():
     unfinished.RESTORE.touch()
-    assert unfinished.warning()[1].command == "kvshim setup"
+    assert unfinished.warning()[1][0].command == "kvshim setup"
 
 
 def test_procedures_leave_the_terminal_and_the_environment_to_their_owners():

@@ -222,9 +222,10 @@ def test_interrupted_procedure(server, prepare, interruption):
         elif interruption == "kill":
             said = server.status()
             assert says(said, wording("procedure.unfinished"))
-            (step,) = steps_in(said)
+            step, _give_up = steps_in(said)
             assert bool(step.command) == (prepare is not join)
             with server.type(step.command or procedure.command) as again:
+                again.press("yes\n")
                 assert again.exit_code() in (0, 5), again.shown
             assert_finished(server, procedure)
         else:
@@ -266,6 +267,20 @@ def test_k3s_that_fails_after_a_restore_shows_its_cause_and_status_warns(server)
     assert says(said, wording("procedure.k3s_not_ready"))
     assert said.endswith("code 5")
 
-    (step,) = steps_in(server.status())
+    step, _give_up = steps_in(server.status())
     server.run(f"rm /run/k3s-fails; {step.command}")
     server.run("systemctl is-active k3s; kvshim status --check")
+
+
+def test_interrupted_restore_on_a_bare_machine_is_not_repeated_once_it_serves(server):
+    server.become_node()
+    server.run("systemctl disable --now k3s kvshim; rm -r /etc/default/kvshim /var/lib/kvshim/*")
+    server.run("echo 'k3s reset-failed k3s' > /run/pause")
+    backups = "/var/backups/kvshim"
+    command = f"kvshim restore --in-place --from {backups} -- --backup-to={backups}"
+    with server.type(command) as terminal:
+        terminal.wait_for((server.units / "paused").exists)
+        terminal.press("\x03")
+        assert terminal.exit_code() == 130
+    assert steps_in(server.status())[0].command == "kvshim setup"
+    server.run("kvshim setup; systemctl is-active k3s; kvshim status --check")
