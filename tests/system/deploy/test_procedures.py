@@ -92,6 +92,7 @@ class Server:
         container.prepare_for_install()
         self.run("chmod 755 /run/units/bin/*; ip link set lo up; ip addr add 192.0.2.1 dev lo")
         self.run("ip route add default dev lo src 192.0.2.1")
+        self.run("echo 127.0.0.1 localhost $(hostname) > /etc/hosts")
 
     def run(self, script):
         return self.container.run(f"export PATH={PATH}; cd /var; {script}")
