@@ -1,7 +1,6 @@
 """The `Dialog` of a procedure that a command runs."""
 
 import getpass
-import os
 import sys
 from contextlib import AbstractContextManager
 from typing import Final, assert_never
@@ -29,7 +28,8 @@ class _Terminal:
             case Said.DATA:
                 say(*lines, styles={})
             case Said.SECRET:
-                with open(os.ttyname(sys.stdin.fileno()), "w") as screen:
+                # The terminal's name may be that of another mount namespace, as after nsenter.
+                with open(f"/dev/fd/{sys.stdin.fileno()}", "w") as screen:
                     say(*lines, file=screen)
             case _:
                 assert_never(kind)

@@ -26,7 +26,7 @@ class Unfinished(NamedTuple):
 
     what: str
     command: str = ""
-    """It finishes the procedure. Empty if it would hold a token."""
+    """It finishes the procedure. Empty for a join, whose command holds a token."""
 
     @property
     def finding(self) -> str:
@@ -34,7 +34,9 @@ class Unfinished(NamedTuple):
 
     @property
     def step(self) -> Step:
-        return Step("finish it", self.command) if self.command else Step("repeat its command")
+        if self.command:
+            return Step("finish it", self.command)
+        return Step("repeat the join; if its token is refused, get a new command from a voter")
 
 
 AFTER_SWAP: Final = Unfinished("the restore", "kvshim setup")

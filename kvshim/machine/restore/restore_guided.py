@@ -68,6 +68,7 @@ from kvshim.machine.services.guard import (
     ProcedureGuard,
     guarded,
     refuse_running_procedure,
+    say_unfinished,
     uninterrupted,
 )
 from kvshim.machine.setup import refusals
@@ -176,7 +177,9 @@ def _restore_node(
         )
         way_back = f"; on each machine that you have stopped, run `{start}`" if peers else ""
         dialog.confirm("restore", f"nothing was changed{way_back}", repeats=ALMOST_YES)
-    dialog.say("After Ctrl-C or an error, repeat it with:", f"  {as_root(request.command)}")
+    dialog.say(
+        "If Ctrl-C or an error undoes this, repeat it with:", f"  {as_root(request.command)}"
+    )
     with guarded(dialog) as guard:
         guard.begin(request.note)
         request = replace(request, address=request.address or _given_address(node))
@@ -266,7 +269,9 @@ def _restore_on_bare_machine(
     if not request.is_confirmed:
         dialog.confirm("restore", repeats=ALMOST_YES)
     repeated = replace(request, source=source)
-    dialog.say("After Ctrl-C or an error, repeat it with:", f"  {as_root(repeated.command)}")
+    dialog.say(
+        "If Ctrl-C or an error undoes this, repeat it with:", f"  {as_root(repeated.command)}"
+    )
     with ExitStack() as stack:
         guard = stack.enter_context(guarded(dialog))
         guard.begin(repeated.note)
@@ -284,6 +289,7 @@ def _restore_on_bare_machine(
             dialog = guard
         else:  # no Kubernetes was stopped, and the questions of `setup` depend on the backup
             stack.close()
+            stack.push(lambda failure, *_: say_unfinished(dialog) if failure else None)
         is_plain = not node.texts.get(KEY_FLAG) and (destination == source or request.is_confirmed)
         return _set_up(dialog, node, made, of_destination, no_encryption=is_plain)
 

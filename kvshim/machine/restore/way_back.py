@@ -30,16 +30,16 @@ _SECONDS_MAX: Final = 20.0
 
 def way_back_lines(config: Config) -> Iterator[str]:
     """`config` is the service's, after `setup`."""
-    data_dir, old, replaced = config.data_dir, None, list[str]()
+    data_dir, old, replaced = config.data_dir, list[RestoreTarget](), list[str]()
     if config.backup is not None:
         kept = [note.cluster_id for note in reversed(kept_clusters(data_dir))]
         with suppress(KvshimError, OSError):
             old, replaced = run_cancellable(
                 _look(config.backup, note_in(data_dir).cluster_id, kept)
             )
-    if old is not None:
-        back = as_root(f"kvshim restore --cluster {old.history.label}")
-        yield f"The way back, to the old cluster as of {format_time(old.time_ms)}: `{back}`"
+    for each in old:  # after a repeated restore, the latest is only the state that was restored
+        back = as_root(f"kvshim restore --cluster {each.history.label}")
+        yield f"The way back, to the old cluster as of {format_time(each.time_ms)}: `{back}`"
     steps = []
     if any(data_dir.glob(f"{BACKUPS_NAME}/recover-*")):
         files = f"rm -r {shell(data_dir / BACKUPS_NAME)}/recover-*"
@@ -58,8 +58,8 @@ def way_back_lines(config: Config) -> Iterator[str]:
 
 async def _look(
     backup: BackupConfig, own_id: int, kept_ids: Sequence[int]
-) -> tuple[RestoreTarget | None, list[str]]:
-    """The last state of the first kept cluster that has one, and the clusters that can be pruned.
+) -> tuple[list[RestoreTarget], list[str]]:
+    """The last state of each kept cluster that has one, and the clusters that can be pruned.
 
     `backup prune` refuses a cluster without a successor that has a backup.
     """
@@ -69,8 +69,9 @@ async def _look(
         own = (each for each in found if each.cluster_id == own_id and each.restorable_timelines)
         replaced = [old.label for each in own for old in replaced_by(each, found)]
         keys = keys_in([backup.key_file] if backup.key_file else [])
-        for cluster_id in kept_ids:
+        states = []
+        for cluster_id in dict.fromkeys(kept_ids):
             with suppress(KvshimError):
                 newest = RestorePoint(cluster=f"{cluster_id:x}")
-                return (await plan_restore(destination, newest, keys)).target, replaced
-        return None, replaced
+                states.append((await plan_restore(destination, newest, keys)).target)
+        return states, replaced

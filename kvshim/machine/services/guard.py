@@ -106,8 +106,7 @@ class ProcedureGuard:
         with suppress(KvshimError, OSError):  # the cause matters more
             if has_failed and self._note is not None:
                 _save(self._note)
-            if (note := unfinished.noted()) is not None:
-                self.say(f"Warning: {note.finding}.", *printed([note.step]), kind=Said.ASIDE)
+            say_unfinished(self)
 
 
 @contextmanager
@@ -138,6 +137,12 @@ def refuse_running_procedure(dialog: Dialog) -> None:
     """Raise the `KvshimError` of `guarded`, before any question is asked."""
     if not isinstance(dialog, ProcedureGuard) and unfinished.is_running():
         raise _is_running()
+
+
+def say_unfinished(dialog: Dialog) -> None:
+    """Say how to finish the procedure that has failed, unless it has gone back."""
+    if (note := unfinished.noted()) is not None:
+        dialog.say(f"Warning: {note.finding}.", *printed([note.step]), kind=Said.ASIDE)
 
 
 def uninterrupted() -> AbstractContextManager[None]:

@@ -2,6 +2,7 @@
 
 import platform
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
 from kvshim.base.errors import CommandUsageError
@@ -84,6 +85,8 @@ def set_up(dialog: Dialog, options: SetupOptions, credentials: StoreCredentials)
         return 0
     if plan.needs_start:
         restart.require()
+    if not member and (url := plan.changed.get("backup-to")):  # it may have been an answer
+        options = replace(options, given={**options.given, "backup-to": url})
     with guarded(dialog) as guard:
         if move is not None:
             plan.save_key()

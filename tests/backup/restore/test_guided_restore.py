@@ -8,6 +8,7 @@ import json
 import math
 import os
 import pwd
+import re
 import shlex
 import shutil
 import socket
@@ -289,6 +290,22 @@ def test_command_that_status_names_for_a_scripts_restore_asks_first(machine, mon
     monkeypatch.setattr(node_units, "stop", lambda *_: noted.append(unfinished.noted().command))
     machine.restore("--in-place", "--at", BEFORE_MISTAKE)
     assert noted == [f"kvshim restore --at {BEFORE_MISTAKE}"]
+
+
+def test_repeated_restore_still_names_the_way_back_to_the_first_cluster(machine):
+    machine.become_node()
+    machine.restore("--in-place", "--at", BEFORE_MISTAKE)
+    back_up(machine.backups, second := read_member(machine.data_dir).cluster_id)
+    output = machine.restore("--in-place", "--cluster", "c1", "--at", BEFORE_MISTAKE)
+    assert re.findall(r"`kvshim restore --cluster (\w+)`", output) == [f"{second:x}", "c1"]
+
+
+def test_ctrl_c_at_a_bare_machines_last_questions_is_not_silent(machine, monkeypatch, capsys):
+    back_up(machine.backups)
+    monkeypatch.setattr(restore_guided, "set_up", Mock(side_effect=KeyboardInterrupt))
+    machine.answers = ["", "yes"]
+    assert restore.run([f"--from={machine.backups}", f"--key-file={machine.key}"]) == 130
+    assert says(capsys.readouterr().err, wording("procedure.unfinished"))
 
 
 def test_answer_no_changes_nothing_and_says_how_to_start_the_others(machine):

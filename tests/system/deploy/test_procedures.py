@@ -285,3 +285,16 @@ def test_interrupted_restore_on_a_bare_machine_is_not_repeated_once_it_serves(se
         assert terminal.exit_code() == 130
     assert steps_in(server.status())[0].command == "kvshim setup"
     server.run("kvshim setup; systemctl is-active k3s; kvshim status --check")
+
+
+def test_killed_move_keeps_the_destination_that_was_typed(server):
+    """The terminal is of another mount namespace, and shows the new key."""
+    server.run("mkdir /var/nas; mount -t tmpfs nas /var/nas")
+    server.run(f"echo '{move(server).pause}' > /run/pause")
+    with server.type("kvshim setup") as terminal:
+        terminal.press("yes\n/var/nas/kvshim\nyes\n\n\n")
+        terminal.wait_for((server.units / "paused").exists)
+        assert "AGE-SECRET-KEY" in terminal.shown
+        server.run("kill -KILL $(cat /run/units/paused); touch /run/units/go")
+    server.run("! grep -q AGE-SECRET-KEY /run/kvshim.out")
+    assert "--backup-to=/var/nas/kvshim" in steps_in(server.status())[0].command
