@@ -24,7 +24,7 @@ from tests.support.waiting import wait_until
 from tests.system.deploy.systemd_container import VISIBLE, booted
 
 pytestmark = [
-    pytest.mark.nightly(part="packages"),
+    pytest.mark.nightly(part="procedures"),
     pytest.mark.timeout(400),
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
     pytest.mark.skipif(not ETCDCTL.exists(), reason="needs build/etcdctl"),
