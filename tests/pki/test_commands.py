@@ -17,7 +17,7 @@ from kvshim.cli.main import main
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined
 from kvshim.config import LoadedConfig, load
 from kvshim.machine.facts import service_settings, service_state
-from kvshim.machine.join import joining
+from kvshim.machine.join import procedure
 from kvshim.machine.services import service
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.files import Pki
@@ -411,10 +411,10 @@ async def test_interrupted_setup_of_a_joined_node_continues_beside_its_service(
     monkeypatch.setattr(service_state, "unit_property", lambda _: next(states, "active"))
     monkeypatch.setattr(service_settings, "service_variables", dict)
     monkeypatch.setattr(service, "check", Mock())
-    monkeypatch.setattr(joining, "check_before_joining", Mock())
-    monkeypatch.setattr(joining, "complete_join", complete := Mock(return_value=0))
+    monkeypatch.setattr(procedure, "check_before_joining", Mock())
+    monkeypatch.setattr(procedure, "complete_join", complete := Mock(return_value=0))
     with closing(DataDir.open(second)):
         assert await run(*line, *JOINING[1:], "--install-service", "--setup-for=k3s") == 0
     assert says(capsys.readouterr().err, wording("join.already_joined"))
-    assert complete.call_args.args[2] == Joined.load(second)
+    assert complete.call_args.args[3] == Joined.load(second)
     assert [m.name for m in first.shared.members] == ["first", "second"]
