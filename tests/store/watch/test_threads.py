@@ -53,7 +53,8 @@ async def follow(node: Node, client: Client, rng: random.Random, done: asyncio.E
             client.call.window.set()
         if rng.random() < 0.1:
             client.progress()
-        response = await client.next()
+        # Only the whole test has a limit: on a busy machine, others may catch up for seconds.
+        response = await client.call.responses.get()
         for event in response.events:
             assert event.kv.mod_revision == expected
             expected += 1
