@@ -43,8 +43,8 @@ def url_from_variable(name: str) -> str:
         raise CommandUsageError("--from-url-env takes the name of a variable, without a $")
     if not (url := os.environ.get(name, "").strip()):
         raise CommandUsageError(
-            f"the variable {name} is not set: export it, and give sudo --preserve-env={name} if you"
-            " use it"
+            f"the variable {name} is not set: export it, and give sudo"
+            f" --preserve-env={shell(name)} if you use it"
         )
     return _require_postgres(url)
 

@@ -38,7 +38,7 @@ def way_back_lines(config: Config) -> Iterator[str]:
                 _look(config.backup, note_in(data_dir).cluster_id, kept)
             )
     for each in old:  # after a repeated restore, the latest is only the state that was restored
-        back = as_root(f"kvshim restore --cluster {each.history.label}")
+        back = as_root(f"kvshim restore --cluster {shell(each.history.label)}")
         yield f"The way back, to the old cluster as of {format_time(each.time_ms)}: `{back}`"
     steps = []
     if any(data_dir.glob(f"{BACKUPS_NAME}/recover-*")):
@@ -46,7 +46,7 @@ def way_back_lines(config: Config) -> Iterator[str]:
         loses = "writes without a backup" if old else "what may be its only copy"
         steps.append(Step("delete its files", files, loses=loses))
     if replaced:
-        prune = " && ".join(f"kvshim backup prune --cluster {label}" for label in replaced)
+        prune = " && ".join(f"kvshim backup prune --cluster {shell(label)}" for label in replaced)
         loses = "the way back" if old else "its restore points"
         steps.append(Step("delete its backups", prune, loses=loses))
     if steps:
