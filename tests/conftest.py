@@ -68,9 +68,16 @@ def _patient_rereads() -> Iterator[None]:
         yield
 
 
-@pytest.fixture(autouse=True, scope="session")
+@pytest.fixture(scope="session")
 def _own_procedures(tmp_path_factory: pytest.TempPathFactory) -> None:
     """A procedure in this process meets neither those of other workers nor this machine's."""
     folder = tmp_path_factory.mktemp("procedures")
     for name in ("NOTE", "RESTORE", "LOCK", "OUTPUT"):
         setattr(unfinished, name, folder / name.lower())
+
+
+@pytest.fixture(autouse=True)
+def _no_unfinished_procedure(_own_procedures: None) -> None:
+    """An earlier test's note would be a warning in this one's status."""
+    for note in (unfinished.NOTE, unfinished.RESTORE):
+        note.unlink(missing_ok=True)
