@@ -94,6 +94,13 @@ class EtcdSource:
     def get(self, key: bytes) -> rpc_pb2.RangeResponse:
         return self._call("KV/Range", rpc_pb2.RangeRequest(key=key), rpc_pb2.RangeResponse)
 
+    def values(self, prefix: bytes) -> list[KeyValue]:
+        """The keys that begin with a prefix, whose last byte is not 0xff."""
+        return list(self.present_keys((prefix, prefix[:-1] + bytes([prefix[-1] + 1])))[2])
+
+    def txn(self, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
+        return self._call("KV/Txn", request, rpc_pb2.TxnResponse)
+
     def first_key_after(self, revision: int) -> rpc_pb2.RangeResponse:
         """One key that was last written after this revision, if there is any."""
         request = rpc_pb2.RangeRequest(
