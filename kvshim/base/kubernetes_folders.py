@@ -13,6 +13,9 @@ DEFAULT_PREFIX: Final = b"/registry"
 PREFIX_MARKER: Final = b"/namespaces/kube-system"
 """Every cluster has a key that ends with this. The part before it is the prefix."""
 
+SEALED_TOKEN_KEY: Final = b"/kvshim/k3s-token"
+"""The one key that kvshim itself writes beside them (docs/design/k3s.md)."""
+
 _FOLDERS: Final = {
     "apiservices": "apiregistration.k8s.io/apiservices",
     "customresourcedefinitions": "apiextensions.k8s.io/customresourcedefinitions",

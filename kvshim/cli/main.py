@@ -158,8 +158,8 @@ def _dispatch(arguments: Sequence[str], *, is_program: bool) -> int:
     if first in _UNSUPPORTED_COMMANDS:
         say(f"{ERROR_PREFIX}{first}: {_UNSUPPORTED_COMMANDS[first]}", file=sys.stderr)
         return 1
-    if first == "after-stop":
-        return _load("after_stop")(arguments[1:])
+    if first in ("after-stop", "before-k3s", "keep-token"):
+        return _load("hooks")(arguments)
     from kvshim.cli import commands
 
     command = commands.find(arguments)

@@ -17,6 +17,7 @@ from typing import Final
 
 from kvshim.admin.calls import COMMIT, Empty
 from kvshim.base.errors import KvshimError
+from kvshim.base.kubernetes_folders import SEALED_TOKEN_KEY
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
 from kvshim.inspection.kubernetes.keys import DEFAULT_PREFIX, PREFIX_MARKER, Name, parse_key
 from kvshim.inspection.kubernetes.values import Decoder
@@ -203,6 +204,8 @@ def _differences(own: StoreState, new: StoreState) -> Iterator[tuple[bytes, Effe
     )
     for key, sides in groupby(rows, key=lambda row: row[0]):
         (_, value, if_alone), *other = sides
+        if key == SEALED_TOKEN_KEY:
+            continue
         if not other:
             yield key, if_alone, [value]
         elif other[0][1] != value:

@@ -1,6 +1,7 @@
 """Root's shell, for the programs that a procedure runs and the commands that it prints."""
 
 import os
+from pathlib import Path
 from typing import Final
 
 PUBLIC_UMASK: Final = 0o022
@@ -17,3 +18,10 @@ def root_environment() -> dict[str, str]:
 def as_root(command: str) -> str:
     """The command for another machine. Where root works without sudo, that may not be installed."""
     return f"sudo {command}" if "SUDO_USER" in os.environ else command
+
+
+def make_parent(path: Path) -> None:
+    """Create the folders above a path, so that all users can enter them."""
+    mask = os.umask(PUBLIC_UMASK)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    os.umask(mask)

@@ -14,7 +14,10 @@ from raft.text_files import read_text
 
 NOTE: Final = Path("/etc/kvshim/unfinished")
 RESTORE: Final = Path("/etc/kvshim/restore.unfinished")
-"""Exists from a restore's stop until `setup` or a join has started K3s, as far as it does that."""
+"""Exists from a restore's stop until `setup` or a join has started K3s, as far as it does that.
+
+It holds the digest of K3s's `/bootstrap/` before the restore, if that is known.
+"""
 
 LOCK: Final = Path("/run/kvshim-procedure.lock")
 OUTPUT: Final = Path("/run/kvshim.out")

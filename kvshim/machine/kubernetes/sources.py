@@ -7,6 +7,7 @@ from pathlib import Path
 from urllib.parse import quote, urlencode, urlsplit
 
 from kvshim.base.errors import KvshimError
+from kvshim.base.kubernetes_folders import SEALED_TOKEN_KEY
 from kvshim.base.text import shell
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
 from kvshim.node.importing.endpoint import Credentials, import_endpoint
@@ -86,9 +87,9 @@ class StoreEndpoint:
         return answer.header.cluster_id, bool(answer.kvs)
 
     def has_key_after(self, revision: int) -> bool:
-        """Was any present key written later? Linearizable. Raises `SourceError`."""
+        """Did a client write any present key later? Linearizable. Raises `SourceError`."""
         with EtcdSource.connected(self.url, self.credentials) as server:
-            return bool(server.first_key_after(revision).kvs)
+            return any(key != SEALED_TOKEN_KEY for key in server.keys_after(revision, limit=2))
 
     def serves_reads(self) -> bool:
         try:

@@ -11,7 +11,6 @@ from urllib.parse import urlsplit
 
 from kvshim.advice.machine import Machine
 from kvshim.backup.destination.destinations import DestinationError
-from kvshim.backup.restore.restore_plan import RestorePlan
 from kvshim.backup.restore.restore_selection import BackupNotFound
 from kvshim.base.advice import Step, under
 from kvshim.base.cancellation import run_cancellable
@@ -40,6 +39,7 @@ from kvshim.machine.facts.state import (
     is_node_of_setup,
 )
 from kvshim.machine.facts.unfinished import Unfinished
+from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap
 from kvshim.machine.restore.restore_choice import Choice, say_plan, say_restored
 from kvshim.machine.restore.restore_flags import (
     NodeFlags,
@@ -49,7 +49,7 @@ from kvshim.machine.restore.restore_flags import (
     with_old_flags,
 )
 from kvshim.machine.restore.restore_member import make_member, new_member
-from kvshim.machine.restore.restore_preview import preview_briefly, recorded_members
+from kvshim.machine.restore.restore_preview import preview_briefly, recorded
 from kvshim.machine.restore.restore_questions import (
     ask_for_new_destination,
     ask_for_plan,
@@ -61,9 +61,10 @@ from kvshim.machine.restore.restore_steps import (
     new_cluster_lines,
     rejoin_lines,
 )
+from kvshim.machine.restore.restore_tokens import RestoreTokens, awaits_rotation
 from kvshim.machine.restore.way_back import way_back_lines
-from kvshim.machine.root_shell import as_root
-from kvshim.machine.services import node_units, service, systemd
+from kvshim.machine.root_shell import as_root, make_parent
+from kvshim.machine.services import node_units, service
 from kvshim.machine.services.guard import (
     ProcedureGuard,
     guarded,
@@ -168,7 +169,8 @@ def _restore_node(
         check_new_destination(dialog, backup.url, credentials)
         _require_key_choice(node, "", replace(request.choice, key_files=()))
     peers = _recorded_peers(data_dir)
-    _preview(dialog, source, request.choice, data_dir, has_peers=bool(peers))
+    restored = _preview(dialog, source, request.choice, data_dir, has_peers=bool(peers))
+    tokens = RestoreTokens.before(dialog, source, request.choice, data_dir, restored)
     _refuse_running(request, node, peers)
     if not request.is_confirmed:
         kept, start = data_dir / BACKUPS_NAME, node_units.start_command(kind)
@@ -184,7 +186,7 @@ def _restore_node(
         guard.begin(request.note)
         request = replace(request, address=request.address or _given_address(node))
         node_units.stop(guard, kind)
-        node, made = _replace(guard, request, source, node, peers)
+        node, made = _replace(guard, request, source, node, peers, tokens=tokens)
         guard.commit(unfinished.AFTER_SWAP)
         is_plain = node.texts.get(KEY_FLAG) == ""
         return _set_up(guard, node, made, credentials, no_encryption=is_plain)
@@ -192,13 +194,14 @@ def _restore_node(
 
 def _preview(
     dialog: Dialog, source: str, choice: Choice, data_dir: Path, *, has_peers: bool
-) -> None:
+) -> K3sBootstrap | None:
     """Raises `KvshimError` if the state cannot be restored."""
     others_have_backups = has_peers and is_service_backup_dir(source)
+    restored = None
     try:
         plan = run_cancellable(choice.plan(dialog, source))
         if service_settings.holds_data(data_dir):
-            preview_briefly(dialog, plan, data_dir)
+            restored = preview_briefly(dialog, plan, data_dir)
         else:
             say_plan(dialog, plan)
     except (BackupNotFound, DestinationError) as error:
@@ -208,6 +211,7 @@ def _preview(
     if not choice.is_newest:
         dialog.say(_GITOPS)
     require_space_for(plan, data_dir)
+    return restored
 
 
 def _recorded_peers(data_dir: Path) -> list[Peer]:
@@ -253,8 +257,12 @@ def _restore_on_bare_machine(
     say_plan(dialog, plan)
     if not choice.is_newest:
         dialog.say(_GITOPS)
-    if not (request.is_confirmed or request.allows_running):
-        _refuse_live_cluster(dialog, replace(request, source=source), node, plan)
+    restored = None
+    if not (request.is_confirmed or request.allows_running):  # before the further questions
+        members, restored = recorded(dialog, plan)
+        _refuse_running(replace(request, source=source), node, list(map(Peer.of, members)))
+        refuse_beside_sender(source, plan.family, dialog.say)
+    tokens = RestoreTokens.before(dialog, source, choice, node.config.data_dir, restored)
     if node.config.backup:
         destination, of_destination = node.config.backup.url, of_source
         check_new_destination(dialog, destination, of_destination)
@@ -275,9 +283,11 @@ def _restore_on_bare_machine(
     with ExitStack() as stack:
         guard = stack.enter_context(guarded(dialog))
         guard.begin(repeated.note)
-        systemd.make_parent(node.config.data_dir)
+        make_parent(node.config.data_dir)
         lend(of_source)
-        node, made = _replace(guard, replace(request, choice=choice), source, node, ())
+        node, made = _replace(
+            guard, replace(request, choice=choice), source, node, (), tokens=tokens
+        )
         lend(of_destination)
         if not node.by_setup:
             guard.finish()
@@ -292,14 +302,6 @@ def _restore_on_bare_machine(
             stack.push(lambda failure, *_: say_unfinished(dialog) if failure else None)
         is_plain = not node.texts.get(KEY_FLAG) and (destination == source or request.is_confirmed)
         return _set_up(dialog, node, made, of_destination, no_encryption=is_plain)
-
-
-def _refuse_live_cluster(
-    dialog: Dialog, request: GuidedRestore, node: NodeFlags, plan: RestorePlan
-) -> None:
-    """Before the further questions. The restore itself looks again."""
-    _refuse_running(request, node, list(map(Peer.of, recorded_members(dialog, plan))))
-    refuse_beside_sender(request.source or "", plan.family, dialog.say)
 
 
 def _require_key_choice(node: NodeFlags, source: str, choice: Choice) -> None:
@@ -320,6 +322,8 @@ def _replace(
     source: str,
     node: NodeFlags,
     peers: Sequence[Peer],
+    *,
+    tokens: RestoreTokens,
 ) -> tuple[NodeFlags, RestoredMember]:
     """Returns the complete flags too. The swap, at the end of `replacing`, commits."""
     data_dir, choice = node.config.data_dir, request.choice
@@ -337,6 +341,8 @@ def _replace(
         if not was_previewed:  # only the backup knows the members
             peers = list(map(Peer.of, made.old.members))
         _refuse_running(request, node, peers)
+        if node.config.setup_for is SetupFor.K3S:
+            tokens.save(guard, K3sBootstrap.of_node(path))
         say_restored(guard, plan, choice, made.rebuilt, replaces=has_data)
         swap.enter_context(uninterrupted())
         guard.commit()
@@ -363,7 +369,9 @@ def _set_up(
     finally:  # the other machines are stopped, whatever has failed here
         if service_setting(STATE_FLAG):
             node = NodeFlags.of(service_settings.with_service_settings([]), as_service=True)
-        for line in chain(rejoin_lines(node, made), way_back_lines(node.config)):
+        # A server that joined now would accept the old token until its next restart.
+        joins = () if awaits_rotation() else rejoin_lines(node, made)
+        for line in chain(joins, way_back_lines(node.config)):
             dialog.say(line)
 
 

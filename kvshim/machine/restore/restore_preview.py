@@ -14,6 +14,7 @@ from kvshim.inspection.replacement_loss import ReplacementLoss, replacement_loss
 from kvshim.inspection.replacement_text import brief_lines, full_lines
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
 from kvshim.machine.dialog import Dialog
+from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap
 from kvshim.machine.restore.restore_choice import say_damage, say_moment, say_plan
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.apply.members import members_of
@@ -32,26 +33,28 @@ def preview_backups(dialog: Dialog, plan: RestorePlan, data_dir: Path) -> None:
     _compare(dialog, plan, data_dir, full_lines)
 
 
-def preview_briefly(dialog: Dialog, plan: RestorePlan, data_dir: Path) -> None:
-    """`preview_backups` for a guided restore."""
+def preview_briefly(dialog: Dialog, plan: RestorePlan, data_dir: Path) -> K3sBootstrap:
+    """`preview_backups` for a guided restore. The result is empty if there is no space."""
     say_moment(dialog, plan)
-    _compare(dialog, plan, data_dir, brief_lines)
+    return _compare(dialog, plan, data_dir, brief_lines)
 
 
-def recorded_members(dialog: Dialog, plan: RestorePlan) -> Sequence[Member]:
-    """Those in the backup, or none if there is no space to read it. Raises `KvshimError`."""
+def recorded(dialog: Dialog, plan: RestorePlan) -> tuple[Sequence[Member], K3sBootstrap]:
+    """What the backup has, or nothing if there is no space to read it. Raises `KvshimError`."""
     with ExitStack() as stack:
         try:
-            scratch = _scratch(plan.manifest.size + plan.backup.size, stack)
+            path = _scratch(plan.manifest.size + plan.backup.size, stack) / "kv-1.db"
         except KvshimError:
-            return ()
+            return (), K3sBootstrap()
         with suppress(NoSpaceToReplay):
-            run_cancellable(_rebuild(dialog, plan, scratch / "kv-1.db"))
-            return members_of(stack.enter_context(closing(PagedReader(scratch / "kv-1.db"))))
-    return ()
+            run_cancellable(_rebuild(dialog, plan, path))
+            members = members_of(stack.enter_context(closing(PagedReader(path))))
+            is_of_setup = any("--setup-for=k3s" in member.shared_flags for member in members)
+            return members, K3sBootstrap.in_file(path) if is_of_setup else K3sBootstrap()
+    return (), K3sBootstrap()
 
 
-def _compare(dialog: Dialog, plan: RestorePlan, data_dir: Path, wording: _Wording) -> None:
+def _compare(dialog: Dialog, plan: RestorePlan, data_dir: Path, wording: _Wording) -> K3sBootstrap:
     with ExitStack() as stack:
         if scratch := scratch_for(dialog, plan.manifest.size + plan.backup.size, stack):
             try:
@@ -60,6 +63,8 @@ def _compare(dialog: Dialog, plan: RestorePlan, data_dir: Path, wording: _Wordin
                 _say_unknown(dialog, f"{error}{_INSTEAD}")
             else:
                 say_loss(dialog, data_dir, scratch / "kv-1.db", wording)
+                return K3sBootstrap.in_file(scratch / "kv-1.db")
+    return K3sBootstrap()
 
 
 def scratch_for(dialog: Dialog, size: int, stack: ExitStack) -> Path | None:

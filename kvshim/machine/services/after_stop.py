@@ -1,26 +1,23 @@
-"""Restarts a K3s whose member stays down, and installs the timer for that (ADR 0074)."""
+"""Restarts a K3s whose member stays down. `hook_drop_ins` has its timer (ADR 0074)."""
 
 import socket
-import sys
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
-from kvshim.base.errors import KvshimError, os_errors_as
+from kvshim.base.errors import KvshimError
 from kvshim.base.launch import UNIT
 from kvshim.config import SetupFor
 from kvshim.config.service_variables import service_data_dir, service_setting
 from kvshim.config.url import parse_url
-from kvshim.machine.facts.service_state import systemctl, unit_property
+from kvshim.machine.facts.service_state import systemctl
 from kvshim.machine.facts.unit_state import UnitState, unit_state
 from kvshim.machine.kubernetes import distributions
-from kvshim.machine.services import service, systemd
+from kvshim.machine.services.hook_drop_ins import DOWN_SECONDS
 from kvshim.store.backend.member_file import MEMBER_NAME, read_member
 from raft.paths import is_file
 
-DOWN_SECONDS: Final = 60
 STEADY_SECONDS: Final = 30
 """A member that has served this long is no longer in a crash loop."""
 _POLL_SECONDS: Final = 2
@@ -29,44 +26,9 @@ _POLL_SECONDS: Final = 2
 _K3S: Final = "k3s.service"
 _JOURNAL: Final = "/run/systemd/journal/socket"
 
-DROP_IN: Final = systemd.DROP_IN.with_name("k3s.conf")
-# While the timer or its command exists, systemd-run fails, as it does during a shutdown. The
-# command's first word must not be a flag: a version that lacks the command would start a node.
-_DROP_IN_TEXT: Final = """\
-# Restarts K3s if this member of several stays down, so that its agents use the other servers.
-[Service]
-ExecStopPost=-+/bin/sh -c 'exec systemd-run "$$@" 2>/dev/null' sh --no-block --collect \\
-  --unit=kvshim-after-stop --on-active={seconds} --timer-property=AccuracySec=1 \\
-  --property=PrivateDevices=yes {program} after-stop
-"""
-
-
-def described(kind: SetupFor) -> Iterator[str]:
-    """The file that `install` would write."""
-    if text := _missing_drop_in(kind):
-        yield f"{DROP_IN}, with:"
-        yield from (f"  {line}" for line in text.splitlines())
-
-
-def install(kind: SetupFor) -> None:
-    """Write the drop-in, which also applies to a running node. Raises `KvshimError`."""
-    if text := _missing_drop_in(kind):
-        with os_errors_as(KvshimError, f"cannot write {DROP_IN}"):
-            systemd.write(DROP_IN, text)
-    if unit_property("NeedDaemonReload") == "yes":  # also after an interrupted run
-        systemctl("daemon-reload")
-
-
-def _missing_drop_in(kind: SetupFor) -> str:
-    program = systemd.quoted(Path(sys.argv[0]).absolute())
-    text = _DROP_IN_TEXT.format(seconds=DOWN_SECONDS, program=program)
-    is_written = is_file(DROP_IN) and DROP_IN.read_text(errors="replace") == text
-    return text if kind is SetupFor.K3S and not is_written else ""
-
 
 def watch_member() -> None:
     """Restart K3s after each outage, until the member is steady or stays stopped."""
-    service.require_root_and_systemd()
     for seconds in outages(_member_states(), time.monotonic() - DOWN_SECONDS):
         restart_k3s(seconds)
 

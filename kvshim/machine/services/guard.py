@@ -53,6 +53,9 @@ class ProcedureGuard:
         """On the way back: was it Ctrl-C, and not an error?"""
         self._note: Unfinished | None = None
         self._undo: list[Callable[[], object]] = []
+        self.can_ask_afterwards = dialog.can_ask
+        self.afterwards: list[Callable[[Dialog], None]] = []
+        """Steps that ask. They run once the guard has ended without an error."""
 
     def say(self, *lines: str, kind: Said = Said.REPORT) -> None:
         with suppress(OSError):  # /run is full
@@ -131,6 +134,8 @@ def guarded(dialog: Dialog) -> Iterator[ProcedureGuard]:
             if isinstance(error, Exception):
                 ending.callback(_append_to_output, f"{ERROR_PREFIX}{error}")
             raise
+    for step in guard.afterwards:
+        step(dialog)
 
 
 def refuse_running_procedure(dialog: Dialog) -> None:

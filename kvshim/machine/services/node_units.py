@@ -1,17 +1,18 @@
 """Stops this machine's kvshim and K3s for a restore, and starts K3s after it (ADR 0075)."""
 
 import time
-from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
 from kvshim.base.errors import os_errors_as
 from kvshim.base.text import shell
 from kvshim.config import SetupFor
+from kvshim.config.service_variables import service_data_dir
 from kvshim.machine.dialog import Dialog, Said
 from kvshim.machine.facts import unfinished
 from kvshim.machine.facts.service_state import journal, systemctl
 from kvshim.machine.facts.unit_state import unit_state
+from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap
 from kvshim.machine.services import systemd
 from kvshim.machine.services.guard import ProcedureGuard
 from kvshim.machine.services.systemd import ServiceError
@@ -64,24 +65,34 @@ def mark_unfinished(guard: ProcedureGuard) -> None:
     if not exists(unfinished.RESTORE):
         guard.on_undo(partial(systemd.remove, unfinished.RESTORE))
         with os_errors_as(ServiceError, f"cannot write {unfinished.RESTORE}"):
-            systemd.write(unfinished.RESTORE, "")
+            systemd.write(unfinished.RESTORE, K3sBootstrap.of_node(service_data_dir()).digest)
 
 
-def start_k3s(dialog: Dialog) -> Iterator[str]:
-    """Enable and start it, and wait until it is ready. Yields the problem, if there is one."""
+def start_k3s(dialog: Dialog) -> None:
+    """Enable and start it, and wait until it is ready. Raises `ServiceError`."""
+    _run_k3s(dialog, "Starting K3s.", "enable", "--now")
+
+
+def restart_k3s(dialog: Dialog) -> None:
+    _run_k3s(dialog, "Restarting K3s.", "restart")
+
+
+def _run_k3s(dialog: Dialog, announcement: str, *command: str) -> None:
     began = time.time()
     systemctl("reset-failed", "k3s")  # or systemd counts the restarts from before the stop
-    if (done := systemctl("enable", "--now", "--no-block", "k3s")).returncode:
-        yield f"cannot start K3s: {' '.join(done.stderr.split())}"
-        return
-    dialog.say("Starting K3s.")
+    systemd.control(*command, "--no-block", "k3s")
+    dialog.say(announcement)
+    wait_for_k3s(dialog, began)
+
+
+def wait_for_k3s(dialog: Dialog, began: float) -> None:
+    """Until it is ready. `began` is the Unix time of its start. Raises `ServiceError`."""
     deadline = time.monotonic() + K3S_SECONDS_MAX
-    while not (k3s := unit_state("k3s")).is_active:
+    while not (k3s := unit_state("k3s")).is_active or k3s.has_job:
         has_given_up = k3s.is_stopped and not k3s.has_job
         if has_given_up or k3s.restarts >= _FAILED_STARTS_MAX or k3s.read_at > deadline:
             say_cause(dialog, "K3s", "k3s", began)
-            yield "K3s has not become ready; `journalctl -u k3s` has its whole log"
-            return
+            raise ServiceError("K3s has not become ready; `journalctl -u k3s` has its whole log")
         time.sleep(_POLL_SECONDS)
 
 

@@ -39,7 +39,7 @@ from kvshim.machine.dialog import Dialog, Said
 from kvshim.machine.facts import service_settings, service_state
 from kvshim.machine.facts.local_node import node_at
 from kvshim.machine.facts.verdict import BACKUP_ADVICE
-from kvshim.machine.root_shell import PUBLIC_UMASK, root_environment
+from kvshim.machine.root_shell import PUBLIC_UMASK, make_parent, root_environment
 from kvshim.machine.services import systemd
 from kvshim.machine.services.guard import (
     ProcedureGuard,
@@ -215,7 +215,7 @@ def open_between_starts(dialog: Dialog, data_dir: Path) -> DataDir:
 
     Stopping the service would harm a healthy member, if this is the wrong machine.
     """
-    systemd.make_parent(data_dir)
+    make_parent(data_dir)
     deadline = None
     while True:
         try:
@@ -253,7 +253,7 @@ def install(
         systemd.write_unit()
         systemd.write(systemd.DROP_IN, "".join(drop_in))
         _save_settings(texts, credentials)
-        systemd.make_parent(data_dir)
+        make_parent(data_dir)
         systemd.chown_data(data_dir, user, parse_strings(texts.get("log-outputs", "")))
         systemd.start()
         outcome = _wait_for_start(guard, data_dir)

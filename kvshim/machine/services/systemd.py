@@ -17,7 +17,7 @@ from kvshim.base.files import sync, write_atomically
 from kvshim.base.launch import UNIT
 from kvshim.config.service_variables import VARIABLES
 from kvshim.machine.facts import service_state
-from kvshim.machine.root_shell import PUBLIC_UMASK
+from kvshim.machine.root_shell import make_parent
 from kvshim.store.backend.own_files import chown_own
 from raft.paths import exists
 
@@ -125,13 +125,6 @@ def remove(path: Path) -> None:
     if exists(path):
         path.unlink()
         sync(path.parent)
-
-
-def make_parent(path: Path) -> None:
-    """Create the folders above a path, so that all users can enter them."""
-    mask = os.umask(PUBLIC_UMASK)
-    path.parent.mkdir(parents=True, exist_ok=True)
-    os.umask(mask)
 
 
 def chown_data(data_dir: Path, user: str, logs: Sequence[str] = ()) -> None:

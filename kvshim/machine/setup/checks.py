@@ -58,12 +58,14 @@ def wait_for_data(dialog: Dialog, config: Config) -> NodeStatus:
     return status
 
 
-def failures(
-    dialog: Dialog, config: Config, status: NodeStatus, client: StoreEndpoint | None
-) -> Iterator[str]:
-    """Read as the API server will, make a backup, and send a message. Says what has worked."""
+def refusal_of(client: StoreEndpoint | None) -> Iterator[str]:
+    """Read as the API server will."""
     if client is not None and (reason := _why_refused(client)):
         yield f"a read with the API server's certificate failed: {reason}"
+
+
+def failures(dialog: Dialog, config: Config, status: NodeStatus) -> Iterator[str]:
+    """Make a backup, and send a message. Says what has worked."""
     if config.backup is not None and not _is_spare(status):
         try:
             with waiting_for_node(dialog):

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from kvshim.admin.calls import BACKUP_SETTINGS, Empty
@@ -25,9 +26,10 @@ from kvshim.machine.facts.replaced_clusters import awaited_clusters
 from kvshim.machine.facts.state import Host, HostState
 from kvshim.machine.kubernetes.sources import StoreEndpoint
 from kvshim.machine.root_shell import as_root
-from kvshim.machine.services import after_stop, node_units, systemd
+from kvshim.machine.services import hook_drop_ins, systemd
 from kvshim.machine.services.guard import ProcedureGuard, guarded
 from kvshim.machine.setup import certificate, checks, refusals
+from kvshim.machine.setup.k3s_token import K3sPreparation, prepare_k3s
 from kvshim.machine.setup.moving import SetupMove
 from kvshim.machine.setup.plan import SetupPlan
 from kvshim.machine.setup.target import SetupTarget, local_endpoint
@@ -42,7 +44,7 @@ def described(plan: SetupPlan, host: Host) -> Iterator[str]:
     """The files that `complete` would write."""
     config, target = plan.config, SetupTarget(host)
     yield from plan.described()
-    yield from after_stop.described(config.setup_for)
+    yield from hook_drop_ins.described(config.setup_for)
     if _needs_certificate(config, target):
         yield from map(str, target.files)
     if host.state is HostState.OTHER_STORE:
@@ -70,7 +72,7 @@ def complete(
     is_restored = exists(unfinished.RESTORE)
     if move is None:  # a second restore would now lose writes
         guard.commit(unfinished.AFTER_SWAP if is_restored else None)
-    after_stop.install(config.setup_for)
+    hook_drop_ins.install(config.setup_for)
     status = checks.wait_for_data(guard, config)
     if needs_certificate:
         certificate.issue(target.files, config.data_dir, _voters(status))
@@ -78,17 +80,21 @@ def complete(
     target.write_settings(config)
     if move is not None:
         move.start_api_server(guard)
-    failures = list(_finish_restore(guard, target, status)) if is_restored else []
+    client = None
+    if config.client_tls.uses_cluster_ca and exists(target.files.certificate):
+        client = StoreEndpoint.of(local_endpoint(config), *target.files)
+    failures = list(checks.refusal_of(client))
+    k3s = prepare_k3s(guard, target.kind, is_serving=status.health.can_write and not failures)
+    failures += k3s.problems
+    if not (k3s.problems or k3s.awaits_rotation):  # or the next `setup` tries again
+        systemd.remove(unfinished.RESTORE)
     if move is None:
         guard.finish()
     if "listen-client-urls" in plan.changed:
         guard.say(*_port_lines(config, status))
-    client = None
-    if config.client_tls.uses_cluster_ca and exists(target.files.certificate):
-        client = StoreEndpoint.of(local_endpoint(config), *target.files)
     if was_node and (retention := list(_retention_lines(plan))):
         guard.say(*retention)
-    failures += checks.failures(guard, config, status, client)
+    failures += checks.failures(guard, config, status)
     if move is not None:
         failures += move.failures(guard, config)
         guard.finish()
@@ -97,14 +103,7 @@ def complete(
     for_others = [] if has_fetched else list(_fetch_lines(plan, status))
     next_steps: list[str] = []
     if not target.has_run and not problems:
-        is_alone = len(status.view.members) == 1
-        is_empty = is_alone and status.view.revision == _EMPTY_REVISION
-        next_steps += [*target.notes(), *target.install_lines(config, is_empty=is_empty)]
-        if is_alone and not is_empty and was_node:
-            next_steps.append(
-                f"For an empty cluster instead, `{as_root('kvshim setup --new-cluster')}` prints"
-                " the steps."
-            )
+        next_steps += _install_lines(guard, host, target, config, status, k3s=k3s)
     elif host.awaits_microk8s_join:
         next_steps.append(
             "Next, MicroK8s must join. A pasted `&& microk8s join` does that only if this ends with"
@@ -142,6 +141,35 @@ def complete_fetch(dialog: Dialog, plan: SetupPlan) -> None:
         dialog.say(*_retention_lines(plan))
 
 
+def _install_lines(
+    guard: ProcedureGuard,
+    host: Host,
+    target: SetupTarget,
+    config: Config,
+    status: NodeStatus,
+    *,
+    k3s: K3sPreparation,
+) -> Iterator[str]:
+    is_alone = len(status.view.members) == 1
+    is_empty = is_alone and status.view.revision == _EMPTY_REVISION
+    yield from target.notes()
+    lines = partial(target.install_lines, config, is_empty=is_empty)
+    if k3s.lacks_token and guard.can_ask_afterwards:  # they depend on the answer
+        guard.afterwards.append(lambda dialog: dialog.say(*lines()))
+    else:
+        yield from lines()
+    if k3s.awaits_rotation:
+        yield (
+            "K3s then changes to its latest token, and restarts. Once `kvshim status` says OK,"
+            f" `{as_root('kvshim add-node')}` prints the join command for each other server."
+        )
+    if is_alone and not is_empty and host.state is HostState.NODE:
+        yield (
+            f"For an empty cluster instead, `{as_root('kvshim setup --new-cluster')}` prints the"
+            " steps."
+        )
+
+
 def _needs_certificate(config: Config, target: SetupTarget) -> bool:
     if not config.client_tls.uses_cluster_ca:
         return False
@@ -166,19 +194,6 @@ def _port_lines(config: Config, status: NodeStatus) -> Iterator[str]:
             f"Other machines can reach port {ports[0]}, for clients, and port {peer_port}, for"
             " members. Both require certificates."
         )
-
-
-def _finish_restore(dialog: Dialog, target: SetupTarget, status: NodeStatus) -> Iterator[str]:
-    """Start K3s once the node serves. After a problem, the next `setup` tries again."""
-    problems: list[str] = []
-    if target.kind is SetupFor.K3S and target.has_run:
-        is_serving = status.health.can_write
-        problems += (
-            node_units.start_k3s(dialog) if is_serving else ["K3s waits for this node to serve"]
-        )
-    if not problems:
-        systemd.remove(unfinished.RESTORE)
-    yield from problems
 
 
 def _restored_lines(target: SetupTarget, config: Config) -> Iterator[str]:
@@ -226,7 +241,8 @@ def _keep_lines(plan: SetupPlan, target: SetupTarget, *, is_move: bool) -> Itera
         yield f"  - the address {backup.url}{credentials}"
     if backup.key_file is not None:
         yield f"  - the backup keys in {backup.key_file}"
-    yield f"  - {target.to_keep}"
+    if target.kind is not SetupFor.K3S or backup.key_file is None:  # or the backups have it
+        yield f"  - {target.to_keep}"
 
 
 def _fetch_lines(plan: SetupPlan, status: NodeStatus) -> Iterator[str]:

@@ -12,7 +12,7 @@ from kvshim.config import SetupFor, service_variables
 from kvshim.machine.facts import service_state
 from kvshim.machine.facts.unit_state import UnitState
 from kvshim.machine.kubernetes import distributions
-from kvshim.machine.services import after_stop
+from kvshim.machine.services import after_stop, hook_drop_ins
 from kvshim.store.backend.member_file import MEMBER_NAME, MemberNote, write_member
 from tests.machine.migration.made_up import K3S, installed
 from tests.support.distributions import k3s_files
@@ -177,23 +177,20 @@ def test_k3s_is_not_restarted_without_a_record_of_the_members(machine, name):
     assert says(message, wording("after_stop.unknown"))
 
 
-@pytest.fixture
-def drop_in(tmp_path, monkeypatch):
-    monkeypatch.setattr(after_stop, "DROP_IN", tmp_path / "k3s.conf")
-    return after_stop.DROP_IN
+def test_drop_ins_are_written_once_and_only_for_k3s(machine, tmp_path, monkeypatch):
+    monkeypatch.setattr(hook_drop_ins, "FOLDER", folder := tmp_path / "units")
+    hook_drop_ins.install(SetupFor.K0S)
+    assert not folder.exists()
+    shown = [line[2:] for line in hook_drop_ins.described(SetupFor.K3S) if line[0] == " "]
+
+    hook_drop_ins.install(SetupFor.K3S)
+
+    files = (folder / "kvshim.service.d/k3s.conf", folder / "k3s.service.d/kvshim.conf")
+    assert shown == [line for file in files for line in file.read_text().splitlines()]
+    assert list(hook_drop_ins.described(SetupFor.K3S)) == []
 
 
-def test_drop_in_is_written_once_and_only_for_k3s(machine, drop_in):
-    after_stop.install(SetupFor.K0S)
-    assert not drop_in.exists()
-    _, *shown = after_stop.described(SetupFor.K3S)
-
-    after_stop.install(SetupFor.K3S)
-
-    assert [line[2:] for line in shown] == drop_in.read_text().splitlines()
-    assert list(after_stop.described(SetupFor.K3S)) == []
-
-
-def test_command_that_installed_drop_ins_name_exists(monkeypatch):
-    monkeypatch.setattr("kvshim.cli.after_stop.run", lambda arguments: 7)
-    assert main(["after-stop"]) == 7
+@pytest.mark.parametrize("name", ["after-stop", "before-k3s", "keep-token"])
+def test_commands_that_installed_units_name_exist(monkeypatch, name):
+    monkeypatch.setattr("kvshim.cli.hooks.run", lambda arguments: 7)
+    assert main([name]) == 7

@@ -31,10 +31,10 @@ from raft.paths import exists, is_dir, is_file
 
 DROP_IN_NAME: Final = "zz-kvshim.yaml"
 TLS_SETTINGS: Final = ("datastore-cafile", "datastore-certfile", "datastore-keyfile")
-_SHORT_FLAGS: Final = {"c": "config", "d": "data-dir", "s": "server"}
+_SHORT_FLAGS: Final = {"c": "config", "d": "data-dir", "s": "server", "t": "token"}
 _VARIABLES: Final = {
     f"K3S_{name.upper().replace('-', '_')}": name
-    for name in ("data-dir", "datastore-endpoint", *TLS_SETTINGS)
+    for name in ("data-dir", "token", "token-file", "datastore-endpoint", *TLS_SETTINGS)
 }
 _FURTHER_SERVER: Final = (
     "Next, install K3s with the cluster's token and version, which `k3s --version` shows",
@@ -66,7 +66,7 @@ class K3sSettings(DistributionSettings):
         self.read(unit_files(root, self.unit))
         self.folder = Path(self.text("data-dir") or root / "var/lib/rancher/k3s")
         self.server_dir = self.folder / "server"
-        self.to_keep = f"K3s's token, {self.server_dir / 'token'}, and its version and settings"
+        self.to_keep = f"K3s's token, {self.server_dir / 'token'}"
         self.db_dir = self.server_dir / "db"
         self.prefix = key_prefix(self.passed("kube-apiserver-arg").get("etcd-prefix", ""))
         self.kubectl = ["k3s", "kubectl"]
@@ -85,6 +85,11 @@ class K3sSettings(DistributionSettings):
     @classmethod
     def is_installed_in(cls, root: Path) -> bool:
         return bool(unit_files(root, cls.unit))
+
+    @property
+    def has_run(self) -> bool:
+        """A restore may have set its kubeconfig aside."""
+        return super().has_run or exists(self.server_dir / "node-token")
 
     @property
     def embedded_etcd_settings(self) -> list[str]:

@@ -157,7 +157,8 @@ class K3s(K3sSettings, Distribution):
     ) -> MigrationProcedure:
         settings = datastore_settings(ENDPOINT, ClientFiles.in_folder(self.certificates))
         switch = self._write_drop_in([*settings, "cluster-init: false", 'server: ""'])
-        notes = [f"Keep a copy of {self.server_dir / 'token'}: no backup can be used without it."]
+        token = self.server_dir / "token"
+        notes = [f"Keep a copy of {token}, unless you encrypt your backups: a restore needs it."]
         kept, unit = list(old), self.command.origin
         # Other servers usually have --server, even if this one has no flags.
         if self._flags_to_remove() or hosts is None or len(hosts) > 1:

@@ -101,12 +101,12 @@ class EtcdSource:
     def txn(self, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
         return self._call("KV/Txn", request, rpc_pb2.TxnResponse)
 
-    def first_key_after(self, revision: int) -> rpc_pb2.RangeResponse:
-        """One key that was last written after this revision, if there is any."""
+    def keys_after(self, revision: int, limit: int) -> list[bytes]:
+        """Keys that were last written after this revision."""
         request = rpc_pb2.RangeRequest(
-            key=b"\0", range_end=b"\0", limit=1, keys_only=True, min_mod_revision=revision + 1
+            key=b"\0", range_end=b"\0", limit=limit, keys_only=True, min_mod_revision=revision + 1
         )
-        return self._call("KV/Range", request, rpc_pb2.RangeResponse)
+        return [pair.key for pair in self._call("KV/Range", request, rpc_pb2.RangeResponse).kvs]
 
     def peer_urls(self) -> list[str]:
         """One URL of each member."""

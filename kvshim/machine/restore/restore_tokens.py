@@ -1,0 +1,137 @@
+"""Finds the tokens that K3s needs, before a restore stops anything (docs/design/k3s.md)."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Final, Self
+
+from kvshim.backup.restore.restore_plan import RestorePoint
+from kvshim.base.advice import Step
+from kvshim.base.cancellation import run_cancellable
+from kvshim.base.errors import KvshimError
+from kvshim.machine.backups.backup_access import service_key_files
+from kvshim.machine.dialog import Dialog
+from kvshim.machine.kubernetes import distributions
+from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap, hash_of
+from kvshim.machine.kubernetes.k3s.settings import K3sSettings
+from kvshim.machine.kubernetes.k3s.tokens import ROTATION_FILE, K3sTokens, TokenRotation
+from kvshim.machine.restore.restore_choice import Choice
+from kvshim.machine.restore.restore_preview import recorded
+from kvshim.machine.services.guard import ProcedureGuard
+from kvshim.machine.services.k3s_hooks import save_rotation
+from kvshim.machine.setup.k3s_token import ask_for_token
+from raft.paths import exists
+
+_REPEAT: Final = Step("repeat this command")
+_OLD_KEYS: Final = (
+    "If you have rotated K3s's CAs or its key for Secrets since, the old ones return: rotate"
+    " them again afterwards."
+)
+
+
+class RestoreTokens:
+    """It does nothing for a cluster that is not K3s's. Every method raises `KvshimError`."""
+
+    def __init__(self, present: K3sBootstrap, key_files: Sequence[Path]) -> None:
+        self._present, self._key_files = present, [*key_files, *service_key_files()]
+        self._rotations: dict[str, TokenRotation | None] = {}
+
+    @classmethod
+    def before(
+        cls,
+        dialog: Dialog,
+        source: str,
+        choice: Choice,
+        data_dir: Path,
+        restored: K3sBootstrap | None,
+    ) -> Self:
+        """Check and ask. `restored` is None if the backup has not been read yet."""
+        present = K3sBootstrap.of_node(data_dir)
+        if restored is None and (present.token_hash or not choice.is_newest or _k3s().has_run):
+            restored = _in_backup(dialog, source, choice)
+        if restored and restored.token_hash and not (present.token_hash or choice.is_newest):
+            with suppress(KvshimError):  # it may be the damage that the operator goes back from
+                newest = replace(choice, point=RestorePoint(cluster=choice.point.cluster))
+                present = _in_backup(dialog, source, newest)
+        tokens = cls(present, choice.key_files)
+        tokens._require(dialog, restored or K3sBootstrap())
+        return tokens
+
+    def _require(self, dialog: Dialog, restored: K3sBootstrap) -> None:
+        """Adds both tokens to the history, and asks for those that are not known."""
+        if restored.token_hash and restored.token_hash not in self._rotations:
+            self._rotations[restored.token_hash] = self._rotation(dialog, restored)
+
+    def save(self, guard: ProcedureGuard, restored: K3sBootstrap) -> None:
+        """Before the swap, for the final copy."""
+        self._require(guard, restored)
+        if restored.token_hash:
+            tokens = self._tokens()
+            guard.on_undo(partial(save_rotation, tokens, tokens.rotation))
+            save_rotation(tokens, self._rotations[restored.token_hash])
+
+    def _tokens(self) -> K3sTokens:
+        return K3sTokens(_k3s(), self._key_files)
+
+    def _rotation(self, dialog: Dialog, restored: K3sBootstrap) -> TokenRotation | None:
+        tokens = self._tokens()
+        has_run, new = tokens.k3s.has_run, self._latest(dialog, tokens, restored)
+        old = tokens.find(restored)
+        if not old and (has_run or new):
+            old = self._ask_for_old(dialog, restored)
+        tokens.keep(tokens.own, old, new)
+        tokens.require_no_other(hash_of(new) if new else restored.token_hash, _REPEAT)
+        if new:
+            tokens.require_override()
+            dialog.say("K3s's token was rotated since that moment. The cluster keeps the new one.")
+        if not new and (not has_run or restored.digest == self._present.digest):
+            return None
+        if has_run and self._present.digest:
+            dialog.say(_OLD_KEYS)
+        # Even with the same token, K3s must save the files that the backup lacks.
+        return TokenRotation(restored.token_hash, new or old)
+
+    def _latest(self, dialog: Dialog, tokens: K3sTokens, restored: K3sBootstrap) -> str:
+        """The token that has replaced the restored one. This node may also be behind the backup."""
+        present, unfinished = self._present, tokens.rotation
+        if unfinished is not None and present.token_hash in ("", unfinished.old_hash):
+            return "" if restored.accepts(unfinished.token) else unfinished.token
+        if present.token_hash == restored.token_hash or present.revision < restored.revision:
+            return ""
+        token = tokens.find(present)
+        if not token and dialog.can_ask:
+            token = ask_for_token(dialog, present, "K3s's latest token")
+        if not token:
+            dialog.say(
+                "Warning: K3s's token was rotated since that moment, and the new one is not known"
+                " here. So the old one will be valid again, until you run `k3s token rotate`."
+            )
+        return token
+
+    def _ask_for_old(self, dialog: Dialog, restored: K3sBootstrap) -> str:
+        question = "The token that K3s had at that moment"
+        if dialog.can_ask and (token := ask_for_token(dialog, restored, question)):
+            return token
+        history = self._tokens().history
+        raise KvshimError(
+            "K3s cannot start without the token that it had at that moment, which is not known here"
+        ).with_advice(
+            [
+                Step(f"find it, such as in {history} on a server that ran then"),
+                Step("repeat this command at a terminal, or with that token in K3S_TOKEN"),
+            ]
+        )
+
+
+def awaits_rotation() -> bool:
+    return exists(distributions.ROOT / ROTATION_FILE)
+
+
+def _in_backup(dialog: Dialog, source: str, choice: Choice) -> K3sBootstrap:
+    return recorded(dialog, run_cancellable(choice.plan(dialog, source)))[1]
+
+
+def _k3s() -> K3sSettings:
+    return K3sSettings(distributions.ROOT)
