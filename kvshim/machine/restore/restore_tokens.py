@@ -56,17 +56,17 @@ class RestoreTokens:
                 newest = replace(choice, point=RestorePoint(cluster=choice.point.cluster))
                 present = _in_backup(dialog, source, newest)
         tokens = cls(present, choice.key_files)
-        tokens._require(dialog, restored or K3sBootstrap())
+        tokens.require(dialog, restored or K3sBootstrap())
         return tokens
 
-    def _require(self, dialog: Dialog, restored: K3sBootstrap) -> None:
+    def require(self, dialog: Dialog, restored: K3sBootstrap) -> None:
         """Adds both tokens to the history, and asks for those that are not known."""
         if restored.token_hash and restored.token_hash not in self._rotations:
             self._rotations[restored.token_hash] = self._rotation(dialog, restored)
 
     def save(self, guard: ProcedureGuard, restored: K3sBootstrap) -> None:
         """Before the swap, for the final copy."""
-        self._require(guard, restored)
+        self.require(guard, restored)
         if restored.token_hash:
             tokens = self._tokens()
             guard.on_undo(partial(save_rotation, tokens, tokens.rotation))
