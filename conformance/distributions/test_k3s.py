@@ -165,7 +165,12 @@ def test_three_servers_move_from_embedded_etcd_and_back(boot):
     first, *others = servers = boot(3)
     install_etcd(*servers)
     finalizers = ["wrangler.cattle.io/managed-etcd-controller", "wrangler.cattle.io/node"]
-    for metadata in ({"name": "server", "finalizers": finalizers}, {"name": "agent"}):
+    roles = {
+        "node-role.kubernetes.io/etcd": "true",
+        "node-role.kubernetes.io/control-plane": "true",
+    }
+    server = {"name": "server", "finalizers": finalizers, "labels": roles}
+    for metadata in (server, {"name": "agent"}):
         node = {"apiVersion": "v1", "kind": "Node", "metadata": metadata}
         first.kubectl("create -f -", json.dumps(node))
     plan = PrintedPlan(servers)
@@ -176,6 +181,8 @@ def test_three_servers_move_from_embedded_etcd_and_back(boot):
 
     assert SECRET not in plan.text
     assert first.kubectl("get nodes -o jsonpath={..finalizers[*]}") == finalizers[1]
+    labels = json.loads(first.kubectl("get node server -o jsonpath={.metadata.labels}"))
+    assert labels.keys() & roles.keys() == {"node-role.kubernetes.io/control-plane"}
     others[1].kubectl("create configmap later")
     K3sPage().go_back(first, others)
     for machine in others:

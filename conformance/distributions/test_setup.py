@@ -1,5 +1,6 @@
 """`kvshim setup`, and the join that follows it. docs/production.md has a test of its own."""
 
+import base64
 import json
 import re
 import shlex
@@ -21,6 +22,7 @@ from conformance.distributions.setup_steps import (
     run,
     settings,
 )
+from tests.machine.facts.made_up import k3s_node
 from tests.support.messages import says, wording
 
 pytestmark = pytest.mark.timeout(900)
@@ -36,6 +38,7 @@ class Handler(BaseHTTPRequestHandler):
     do_GET = do_POST
 HTTPServer(("", 8000), Handler).serve_forever()
 """
+DROP_INS = "/etc/rancher/k3s/config.yaml.d"
 BUCKET = "s3://backups/k3s"
 CREDENTIALS = {
     "AWS_ENDPOINT_URL": "http://192.0.2.1:9000",
@@ -77,6 +80,7 @@ def test_node_without_answers_gets_certificates_and_local_backups(boot):
 
     written = set(machine.run(FILES).split()) - set(before.split())
     assert [path for path in written if path.startswith("/etc/") and path not in shown] == []
+    assert f"{DROP_INS}/zz-kvshim-leases.yaml" in written
     saved = settings(machine)
     assert "ETCD_ADVERTISE_CLIENT_URLS" not in saved
     assert "KVSHIM_BACKUP_KEY_FILE" not in saved
@@ -157,6 +161,28 @@ def test_bucket_needs_a_key_and_is_restored_on_new_machines(boot):
         assert machine.run(f"{ETCDCTL} get key --print-value-only") == "kept\n"
         assert "ETCD_ADVERTISE_CLIENT_URLS" not in settings(machine)
         assert settings(machine)["KVSHIM_BACKUP_KEY_FILE"] == KEYS
+
+
+@nightly
+def test_join_and_restore_take_the_settings_and_the_version_of_k3s(boot):
+    one, two, three = boot(3)
+    run(one, SETUP)
+    node = base64.b64encode(k3s_node("one", "--secrets-encryption")).decode()
+    one.run(f"echo {node} | base64 -d | {ETCDCTL} put /registry/minions/one")
+    two.run("mkdir -p /etc/rancher/k3s; echo secrets-encryption: no > /etc/rancher/k3s/config.yaml")
+    [line] = printed("join", one.run("kvshim add-node"))
+    refusal = run(two, line, code=5)
+    assert says(refusal, wording("setup.k3s_own_value", file="/etc/rancher/k3s/config.yaml"))
+    assert "get.k3s.io" not in refusal
+    joined = run(two, "rm /etc/rancher/k3s/config.yaml; kvshim setup")
+
+    one.run(f"kvshim backup now; cp -r {LOCAL} /run/lab/shared/copy; systemctl stop kvshim")
+    two.run("systemctl stop kvshim")
+    restored = at_terminal(three, "kvshim restore --from /run/lab/shared/copy", "", "yes", "", "")
+
+    for machine, said in ((two, joined), (three, restored)):
+        assert "INSTALL_K3S_VERSION=v1.37.4+k3s1 " in said
+        assert "secrets-encryption: true" in machine.run(f"cat {DROP_INS}/00-kvshim-cluster.yaml")
 
 
 @nightly

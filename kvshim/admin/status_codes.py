@@ -239,6 +239,7 @@ class StatusCode(StrEnum):
     NOT_JOINED = "not-joined", CodeRule(_INFO)
     NOT_ENABLED = "not-enabled", CodeRule(_WARNING)
     OWN_STORE = "own-store", CodeRule(_WARNING)
+    K3S_SETTINGS = "k3s-settings", CodeRule(_WARNING)
     UNFINISHED = "unfinished", CodeRule(_WARNING)
     UNCLEAN_STARTS = "unclean-starts", CodeRule(_WARNING)
     NODE_WAITS = (

@@ -14,9 +14,11 @@ from kvshim.base.errors import KvshimError
 from kvshim.config import SetupFor
 from kvshim.config.service_variables import is_service_data_dir, service_setting
 from kvshim.machine.facts import service_state, unfinished
+from kvshim.machine.facts.k3s_causes import k3s_causes
 from kvshim.machine.facts.replaced_clusters import awaited_clusters, note_in
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import UsedStore
+from kvshim.machine.kubernetes.k3s.settings import K3sSettings
 from kvshim.store.backend.member_file import MemberNote
 
 
@@ -28,7 +30,7 @@ def with_host_causes(
         return status
     setup_for = service_setting("setup-for")
     kinds = (kind for kind in distributions.DISTRIBUTIONS if kind.value == setup_for)
-    found = [cause for kind in kinds for cause in _causes(kind, status.view.member_id)]
+    found = [cause for kind in kinds for cause in _causes(kind, status, data_dir)]
     found = [*_unfinished(status.view.member_id), *found]
     found += _not_joined(data_dir) if setup_for not in ("", SetupFor.NONE.value) else ()
     found = [cause for cause in found if cause.code not in without]
@@ -67,7 +69,8 @@ def _unfinished(member_id: int) -> Iterator[Cause]:
             yield StatusCode.UNFINISHED.cause(*warning, member_id)
 
 
-def _causes(kind: SetupFor, member_id: int) -> Iterator[Cause]:
+def _causes(kind: SetupFor, status: NodeStatus, data_dir: Path) -> Iterator[Cause]:
+    member_id = status.view.member_id
     with suppress(KvshimError, OSError):  # what cannot be read is unknown
         kubernetes = distributions.read(kind)
         if kubernetes.is_installed and kubernetes.store is UsedStore.OWN:
@@ -77,6 +80,8 @@ def _causes(kind: SetupFor, member_id: int) -> Iterator[Cause]:
                 [Step("print the steps to keep either cluster", "kvshim setup --dry-run")],
                 member_id,
             )
+        elif isinstance(kubernetes, K3sSettings):
+            yield from k3s_causes(kubernetes, status, data_dir)
     if service_state.has_systemd() and service_state.unit_property("UnitFileState") == "disabled":
         yield StatusCode.NOT_ENABLED.cause(
             "the kvshim service on this machine is disabled, so it will not start after a reboot",

@@ -45,12 +45,16 @@ def split_words(text: str, origin: Path) -> list[str]:
 
 def flags_in(words: Sequence[str]) -> Iterator[tuple[str, str]]:
     """The name and value of `--name=value`, `--name value`, and `--name`, which is "true"."""
-    for word, following in zip(words, [*words[1:], "-"], strict=False):
+    pairs = zip(words, [*words[1:], "-"], strict=False)
+    for word, following in pairs:
         if word.startswith("-"):
             name, equals, value = word.lstrip("-").partition("=")
             # K3s takes `--kube-apiserver-arg --name=value`.
-            takes_next = name.endswith("-arg") or not following.startswith("-")
-            yield name, value if equals else following if takes_next else "true"
+            if not equals and (name.endswith("-arg") or not following.startswith("-")):
+                next(pairs, None)
+                yield name, following
+            else:
+                yield name, value if equals else "true"
 
 
 def is_true(text: str) -> bool:

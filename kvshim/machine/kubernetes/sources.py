@@ -86,6 +86,11 @@ class StoreEndpoint:
             answer = server.get(key.encode())
         return answer.header.cluster_id, bool(answer.kvs)
 
+    def values(self, prefix: str) -> list[bytes]:
+        """Those of the keys with this prefix. Raises `SourceError`."""
+        with EtcdSource.connected(self.url, self.credentials) as server:
+            return [each.value for each in server.values(prefix.encode())]
+
     def has_key_after(self, revision: int) -> bool:
         """Did a client write any present key later? Linearizable. Raises `SourceError`."""
         with EtcdSource.connected(self.url, self.credentials) as server:

@@ -17,12 +17,13 @@ from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import unfinished
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import UsedStore
+from kvshim.machine.kubernetes.k3s import elections
 from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap, hash_of
 from kvshim.machine.kubernetes.k3s.settings import K3sSettings
 from kvshim.machine.kubernetes.k3s.store import K3sStore
 from kvshim.machine.kubernetes.k3s.supervisor import request_rotation
 from kvshim.machine.kubernetes.k3s.tokens import K3sTokens, TokenRotation
-from kvshim.machine.services import node_units, systemd
+from kvshim.machine.services import k3s_drop_ins, node_units, systemd
 from kvshim.machine.services.hook_drop_ins import program
 from raft.paths import exists
 
@@ -43,6 +44,8 @@ def service_tokens() -> K3sTokens | None:
 def before_start(dialog: Dialog) -> None:
     if (tokens := service_tokens()) is None:
         return
+    if elections.is_mixed(tokens.k3s):
+        k3s_drop_ins.write_leases(dialog, tokens.k3s)
     tokens.keep(tokens.own)
     watch_token(tokens)
     with K3sStore.of(tokens.k3s) as store:

@@ -26,7 +26,7 @@ from kvshim.machine.facts.replaced_clusters import awaited_clusters
 from kvshim.machine.facts.state import Host, HostState
 from kvshim.machine.kubernetes.sources import StoreEndpoint
 from kvshim.machine.root_shell import as_root
-from kvshim.machine.services import hook_drop_ins, systemd
+from kvshim.machine.services import hook_drop_ins, k3s_drop_ins, systemd
 from kvshim.machine.services.guard import ProcedureGuard, guarded
 from kvshim.machine.setup import certificate, checks, refusals
 from kvshim.machine.setup.k3s_token import K3sPreparation, prepare_k3s
@@ -53,6 +53,7 @@ def described(plan: SetupPlan, host: Host) -> Iterator[str]:
     elif file := target.settings_file(config):
         yield f"{file[0]}, with:"
         yield from (f"  {line}" for line in file[1].splitlines())
+    yield from k3s_drop_ins.described(host.kubernetes)
     yield from target.notes()
 
 
@@ -75,14 +76,12 @@ def complete(
     hook_drop_ins.install(config.setup_for)
     status = checks.wait_for_data(guard, config)
     if needs_certificate:
-        certificate.issue(target.files, config.data_dir, _voters(status))
-        guard.say(f"Issued the API server's certificate in {target.files.certificate.parent}.")
+        _issue_certificate(guard, config, target, status)
     target.write_settings(config)
+    k3s_drop_ins.write_leases(guard, host.kubernetes)
     if move is not None:
         move.start_api_server(guard)
-    client = None
-    if config.client_tls.uses_cluster_ca and exists(target.files.certificate):
-        client = StoreEndpoint.of(local_endpoint(config), *target.files)
+    client = _client(config, target)
     failures = list(checks.refusal_of(client))
     k3s = prepare_k3s(guard, target.kind, is_serving=status.health.can_write and not failures)
     failures += k3s.problems
@@ -98,6 +97,8 @@ def complete(
     if move is not None:
         failures += move.failures(guard, config)
         guard.finish()
+    if not target.has_run and not failures:
+        failures += k3s_drop_ins.take_settings(guard, host.kubernetes, client)
     problems = [f"Problem: {each}" for each in failures]
 
     for_others = [] if has_fetched else list(_fetch_lines(plan, status))
@@ -176,9 +177,19 @@ def _needs_certificate(config: Config, target: SetupTarget) -> bool:
     return certificate.needs_certificate(target.files, config.data_dir)
 
 
-def _voters(status: NodeStatus) -> list[str]:
+def _client(config: Config, target: SetupTarget) -> StoreEndpoint | None:
+    """The node as the API server reaches it, if that is with a certificate of the cluster's CA."""
+    if config.client_tls.uses_cluster_ca and exists(target.files.certificate):
+        return StoreEndpoint.of(local_endpoint(config), *target.files)
+    return None
+
+
+def _issue_certificate(
+    dialog: Dialog, config: Config, target: SetupTarget, status: NodeStatus
+) -> None:
     voters = (m for m in status.view.members if m.role == MemberRole.VOTER.value)
-    return [url for member in voters for url in member.peer_urls]
+    certificate.issue(target.files, config.data_dir, [url for m in voters for url in m.peer_urls])
+    dialog.say(f"Issued the API server's certificate in {target.files.certificate.parent}.")
 
 
 def _own_peer_address(status: NodeStatus) -> str:

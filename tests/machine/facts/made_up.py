@@ -1,5 +1,6 @@
 """A made-up machine below a folder, in each state that `kvshim setup` can find."""
 
+import json
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,6 +13,7 @@ from kvshim.machine.facts.state import STATE_FLAG, Host, HostState
 from kvshim.machine.kubernetes import distributions
 from kvshim.pki.files import Pki
 from kvshim.store.backend.member_file import Began, MemberNote, write_member
+from tests.inspection.kubernetes.stored import as_protobuf
 from tests.support.distributions import k3s_files
 
 SERVER = "var/lib/rancher/k3s/server"
@@ -20,6 +22,20 @@ DROP_IN = {f"{CONFIG}.d/zz-kvshim.yaml": "datastore-endpoint: https://127.0.0.1:
 HAS_RUN = {**k3s_files(), f"{SERVER}/cred/admin.kubeconfig": ""}
 ON_SQLITE = {**HAS_RUN, f"{SERVER}/db/state.db": ""}
 CLUSTER, MEMBER = 0xC1, 0xA1
+
+
+def k3s_node(name: str, *flags: str, version: str = "v1.37.4+k3s1", ready: str = "True") -> bytes:
+    """A K3s server's Node, as it is stored."""
+    words = ["server", *(part for flag in flags for part in flag.split("=", 1))]
+    metadata = {
+        "name": name,
+        "generation": 300,
+        "labels": {"node-role.kubernetes.io/control-plane": "true"},
+        "annotations": {"k3s.io/node-args": json.dumps(words)},
+    }
+    conditions = [{"type": "DiskPressure", "status": "False"}, {"type": "Ready", "status": ready}]
+    status = {"conditions": conditions, "nodeInfo": {"kubeletVersion": version}}
+    return as_protobuf({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status})
 
 
 @dataclass

@@ -11,7 +11,16 @@ from kvshim.admin.status_codes import StatusCode
 from kvshim.machine.facts import causes, service_state
 from kvshim.machine.facts.state import HostState
 from kvshim.store.backend.member_file import Began, MemberNote, write_member
-from tests.machine.facts.made_up import CONFIG, DROP_IN, HAS_RUN, ON_SQLITE, SERVER, MadeUpHost
+from tests.inspection.support import write_store
+from tests.machine.facts.made_up import (
+    CONFIG,
+    DROP_IN,
+    HAS_RUN,
+    ON_SQLITE,
+    SERVER,
+    MadeUpHost,
+    k3s_node,
+)
 from tests.support.distributions import k0s_files, k3s_files, microk8s_files
 
 MANIFEST = "etc/kubernetes/manifests/kube-apiserver.yaml"
@@ -133,6 +142,49 @@ def test_status_warns_of_a_distribution_on_its_own_store(machine, codes, files):
 )
 def test_status_does_not_warn_without_proof(machine, codes, files):
     machine.write(files)
+    assert codes() == []
+
+
+def store(machine, **nodes):
+    changes = [(f"/registry/minions/{name}".encode(), node) for name, node in nodes.items()]
+    machine.data_dir.parent.mkdir(parents=True, exist_ok=True)
+    write_store(machine.data_dir, changes)
+
+
+def test_status_names_servers_whose_settings_differ(machine, health):
+    machine.write({**HAS_RUN, **DROP_IN, CONFIG: "node-name: one\nflannel-backend: none"})
+    one = k3s_node("one", "--flannel-backend=vxlan", "--cluster-dns=10.43.0.10", "--tls-san=a")
+    store(machine, one=one, old=k3s_node("old", "--embedded-registry", ready="Unknown"))
+    store(machine, two=k3s_node("two", "--disable=traefik", version="v1.38.0+k3s1"))
+    assert health().healthy
+
+    store(machine, three=k3s_node("three", "--secrets-encryption", ready="False"))
+    (cause,) = health().causes
+    assert cause.code == StatusCode.K3S_SETTINGS
+    assert cause.text.endswith(": secrets-encryption is false on one and two, but true on three")
+
+
+def test_status_compares_the_files_of_a_server_without_a_node(machine, codes):
+    store(machine, other=k3s_node("other", "--flannel-backend=none"))
+    machine.write({**k3s_files(), **DROP_IN})
+    assert codes() == []
+    machine.write(HAS_RUN)
+    assert codes() == [StatusCode.K3S_SETTINGS]
+    machine.write({CONFIG: "flannel-backend: none"})
+    assert codes() == []
+
+
+@pytest.mark.parametrize(
+    "cure", ["secrets-encryption: true", "kube-apiserver-arg: encryption-provider-config=/a"]
+)
+def test_status_warns_of_a_server_that_cannot_read_the_secrets(machine, codes, cure):
+    machine.write({**HAS_RUN, **DROP_IN})
+    write_store(machine.data_dir, [(b"/registry/secrets/kube-system/a", b"k8s\0plain")])
+    assert codes() == []
+    encrypted = (b"/registry/secrets/kube-system/b", b"k8s:enc:aescbc:v1:aescbckey:sealed")
+    write_store(machine.data_dir, [encrypted])
+    assert codes() == [StatusCode.K3S_SETTINGS]
+    machine.write({CONFIG: cure})
     assert codes() == []
 
 

@@ -36,11 +36,6 @@ _VARIABLES: Final = {
     f"K3S_{name.upper().replace('-', '_')}": name
     for name in ("data-dir", "token", "token-file", "datastore-endpoint", *TLS_SETTINGS)
 }
-_FURTHER_SERVER: Final = (
-    "Next, install K3s with the cluster's token and version, which `k3s --version` shows",
-    "on a server. If that has /etc/rancher/k3s/config.yaml or flags, use the same here:",
-    "  curl -sfL https://get.k3s.io | INSTALL_K3S_VERSION=VERSION K3S_TOKEN=TOKEN sh -",
-)
 _TRACES: Final = (
     "etc/systemd/system/k3s-*.service",  # from INSTALL_K3S_NAME
     "home/*/.rancher/k3s/server",  # of rootless K3s
@@ -60,6 +55,8 @@ class K3sSettings(DistributionSettings):
     reset = "k3s-uninstall.sh"
     on_workers = "K3s on each agent"
     prefix_setting = "etcd-prefix in kube-apiserver-arg"
+    cluster_versions: Sequence[str] = ()
+    """Those of the cluster's servers, the newest first, once their settings have been taken."""
 
     def __init__(self, root: Path) -> None:
         super().__init__(root)
@@ -104,6 +101,11 @@ class K3sSettings(DistributionSettings):
         """Is K3s's agent installed, which cannot run beside a server?"""
         return bool(unit_files(self.root, "k3s-agent"))
 
+    @property
+    def own_encryption_file(self) -> str:
+        """The user's, which the API server then reads instead of K3s's."""
+        return self.passed("kube-apiserver-arg").get("encryption-provider-config", "")
+
     def sign_of_use(self) -> SignOfUse | None:
         if (folder := self.text("data-dir")) and not folder.startswith("/"):
             origin = self.settings["data-dir"][-1].origin
@@ -131,7 +133,7 @@ class K3sSettings(DistributionSettings):
                 f"a --config that is not an absolute path in {command.origin}"
             )
         config = Path(named or self.root / "etc/rancher/k3s/config.yaml")
-        self.drop_in = Path(f"{config}.d") / DROP_IN_NAME
+        self.config_file, self.drop_in = config, Path(f"{config}.d") / DROP_IN_NAME
         drop_ins = files_in(self.drop_in.parent)
         files = [config, *(path for path in drop_ins if path.suffix.lower() in (".yaml", ".yml"))]
         files = [path for path in files if is_file(path) and path.name != ignored]
@@ -163,17 +165,22 @@ class K3sSettings(DistributionSettings):
 
     def install_lines(self, endpoint: str, files: ClientFiles, *, is_empty: bool) -> Iterator[str]:
         """With an external store, K3s does not compare a new server's settings with the others'."""
+        needs_token = not is_empty and not exists(self.server_dir / "token")
         if self.has_agent:
             yield "K3s's agent cannot run beside a server. Drain this node, and stop the agent:"
             yield f"  {as_root('systemctl disable --now k3s-agent')}"
         if self.is_installed:
-            yield "Next, start K3s:" if is_empty else "Next, start K3s, with the cluster's token:"
+            if self.cluster_versions:
+                yield f"`k3s --version` must show {self.cluster_versions[0]}, as in the cluster."
+            yield (
+                "Next, start K3s, with the cluster's token:" if needs_token else "Next, start K3s:"
+            )
             yield f"  {as_root('systemctl restart k3s')}"
         elif is_empty:
             yield "Next, install K3s:"
             yield "  curl -sfL https://get.k3s.io | sh -"
         else:
-            yield from _FURTHER_SERVER
+            yield from _further_server_lines(self.cluster_versions, needs_token=needs_token)
 
     def settings_file(self, endpoint: str, files: ClientFiles) -> tuple[Path, str]:
         return self.drop_in, "".join(f"{line}\n" for line in datastore_settings(endpoint, files))
@@ -184,6 +191,20 @@ class K3sSettings(DistributionSettings):
                 "Note: these settings of K3s are for its own etcd, and will have no effect:"
                 f" {', '.join(names)}."
             )
+
+
+def _further_server_lines(versions: Sequence[str], *, needs_token: bool) -> Iterator[str]:
+    what = "token and version" if needs_token else "version"
+    if not versions:
+        yield f"Next, install K3s with the cluster's {what}, which `k3s --version` shows"
+        yield "on a server. If that has /etc/rancher/k3s/config.yaml or flags, use the same here:"
+    else:
+        if len(versions) > 1:
+            yield f"The servers run K3s {' and '.join(versions)}. This one gets the newest."
+        yield "If the servers have other settings, such as tls-san or disable, copy those first."
+        yield f"Next, install K3s with the cluster's {what}:"
+    variables = f"INSTALL_K3S_VERSION={versions[0] if versions else 'VERSION'}"
+    yield f"  curl -sfL https://get.k3s.io | {variables}{' K3S_TOKEN=TOKEN' * needs_token} sh -"
 
 
 def _runs_server(unit: Path) -> bool:

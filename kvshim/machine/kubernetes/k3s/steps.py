@@ -17,6 +17,7 @@ from kvshim.machine.kubernetes.foreign_settings import (
     flags_in,
     is_true,
 )
+from kvshim.machine.kubernetes.k3s import elections
 from kvshim.machine.kubernetes.k3s.settings import (
     DROP_IN_NAME,
     TLS_SETTINGS,
@@ -62,9 +63,14 @@ _FLAG_EDITS: Final = (
     r"s/\s[\x27\x22]?(--server|-s|--datastore-\w+)(=|[\x27\x22]?(\s|\\)+)\S*[^\\[:space:]]/ /g",
     r"s/\s[\x27\x22]?--cluster-init[^\\[:space:]]*/ /g",
 )
-_FINALIZER_PATCH: Final = (
-    '{"metadata": {"$deleteFromPrimitiveList/finalizers":\n'
-    '    ["wrangler.cattle.io/managed-etcd-controller"]}}'
+_NODE_PATCH: Final = (
+    '{"metadata": {"labels": {"node-role.kubernetes.io/etcd": null},\n'
+    '    "$deleteFromPrimitiveList/finalizers": ["wrangler.cattle.io/managed-etcd-controller"]}}'
+)
+_RELEASE_SNAPSHOTS: Final = (  # an older K3s lacks that resource
+    "k3s kubectl get crd etcdsnapshotfiles.k3s.cattle.io --ignore-not-found -o name |\n"
+    "  cut -d / -f 2 | xargs -r k3s kubectl get -o name |\n"
+    """  xargs -r k3s kubectl patch --type=merge -p '{"metadata": {"finalizers": null}}'"""
 )
 _RANCHER: Final = (
     "Rancher manages this K3s, and expects embedded etcd: its health checks, snapshots, upgrades"
@@ -72,7 +78,7 @@ _RANCHER: Final = (
 )
 _LEADER_ELECTION: Final = (
     "Without SQLite, K3s turns leader election on. It then writes more, and restarts if the disk"
-    " stalls for more than ten seconds."
+    " stalls for about 30 seconds, with the leases that `kvshim setup` gives it."
 )
 _METRICS: Final = (
     "etcd-expose-metrics has no effect after the move. To keep the metrics, then run"
@@ -120,7 +126,10 @@ class K3s(K3sSettings, Distribution):
         return MoveCommands(
             pause=["systemctl stop k3s"],
             resume=["systemctl start --no-block k3s"],
-            switch_back=[shell("rm", self.drop_in), shell("sync", self.drop_in.parent)],
+            switch_back=[
+                shell("rm", "-f", self.drop_in, elections.path_of(self)),
+                shell("sync", self.drop_in.parent),
+            ],
         )
 
     def _is_managed_by_rancher(self) -> bool:
@@ -169,6 +178,7 @@ class K3s(K3sSettings, Distribution):
                 "The steps remove --server, --cluster-init and --datastore-… from K3s's unit. Omit"
                 " them when you run K3s's installer again."
             )
+        removals = [shell("rm", "-f", path) for path in (self.drop_in, elections.path_of(self))]
         return MigrationProcedure(
             store=store,
             source=source,
@@ -182,7 +192,7 @@ class K3s(K3sSettings, Distribution):
             created=[self.drop_in],
             warnings=[_RANCHER] if self._is_managed_by_rancher() else [],
             landmark=source.path if isinstance(source, StoreFiles) else None,
-            undo=[f"rm -f {shell(self.drop_in)}", "systemctl daemon-reload"],
+            undo=[*removals, "systemctl daemon-reload"],
             stopped_backups=[f"your own copies of {path}" for path in old],
             notes=notes,
         )
@@ -200,11 +210,11 @@ class K3s(K3sSettings, Distribution):
             "start K3s with etcd alone, so that the import gets every committed write.",
             [*self._write_drop_in(settings), "systemctl start --no-block k3s"],
         )
-        patch = f"xargs -r -n 1 k3s kubectl patch -p \\\n  '{_FINALIZER_PATCH}'"
+        patch = f"xargs -r -n 1 k3s kubectl patch -p \\\n  '{_NODE_PATCH}'"
         finalizers = MigrationStep(
             Machines.THIS,
-            "remove embedded etcd's finalizer, which would block the deletion of Nodes.",
-            [f"k3s kubectl get nodes -o name | {patch}"],
+            "remove embedded etcd's role, and its finalizers, which would block deletions.",
+            [f"k3s kubectl get nodes -o name | {patch}", _RELEASE_SNAPSHOTS],
         )
         backups = ["`k3s etcd-snapshot`", *common.stopped_backups]
         if not is_true(self.text("etcd-disable-snapshots")):
