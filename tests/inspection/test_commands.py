@@ -15,7 +15,9 @@ import yaml
 
 from tests.inspection.kubernetes.stored import as_json, as_protobuf
 from tests.inspection.support import deployment, files_in, k8s, pod, secret, write_store
+from tests.machine.facts.made_up import SERVER, MadeUpHost
 from tests.store.exchange.support import compact, export, open_store
+from tests.support.distributions import k3s_files
 from tests.support.messages import says, wording
 from tests.support.program import KVSHIM
 
@@ -315,7 +317,7 @@ def test_no_key_or_value_fails_a_command_or_acts_in_a_terminal(tmp_path, kvshim)
             json.loads(done.out, parse_constant=pytest.fail)
 
 
-def test_an_encrypted_value_needs_its_key(tmp_path, kvshim):
+def test_an_encrypted_value_needs_its_key(tmp_path, kvshim, monkeypatch):
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     def config(key):
@@ -337,6 +339,16 @@ def test_an_encrypted_value_needs_its_key(tmp_path, kvshim):
         assert kvshim(*show, *options)[:2] == (1, "")
         (warning,) = kvshim(*sql, *options, "-o", "json").json["warnings"]
         assert "k1" in warning
+
+    machine = MadeUpHost.below(tmp_path, monkeypatch)
+    of_k3s = f"{SERVER}/cred/encryption-config.json"
+    machine.write({**k3s_files(), of_k3s: config(key)[1].read_text()})
+    assert "node-1" in kvshim(*show).out
+    assert kvshim(*show, *config(bytes(32))).code == 1
+    machine.write({of_k3s: "damaged"})
+    assert kvshim("du", "--data-dir", directory).code == 0
+    machine.write(k3s_files(f"--kube-apiserver-arg=encryption-provider-config={config(key)[1]}"))
+    assert "node-1" in kvshim(*show).out
 
 
 def test_a_snapshot_or_a_store_file_gives_the_same_answers(data_dir, kvshim, tmp_path, monkeypatch):

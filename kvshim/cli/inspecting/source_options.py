@@ -4,7 +4,7 @@ import functools
 import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -38,6 +38,7 @@ from kvshim.inspection.store_source import StoreSource
 from kvshim.machine.backups.backup_access import holds_backups, service_key_files
 from kvshim.machine.backups.slow_destination import require_response
 from kvshim.machine.facts.permissions import refuse_unreadable
+from kvshim.machine.kubernetes.advice import encryption_file
 from kvshim.store.backend.paged_reader import store_in
 from kvshim.store.backend.saved_store import is_store
 from raft.paths import exists, is_dir
@@ -135,7 +136,8 @@ def source_options(command: Callable[..., int]) -> Callable[..., int]:
     @click.option(
         "--encryption-config",
         type=FilePath(),
-        help="The API server's --encryption-provider-config, to read encrypted values.",
+        help="The API server's --encryption-provider-config, to read encrypted values. Default:"
+        " that of this machine's K3s.",
     )
     @click.option(
         "--etcd-prefix",
@@ -323,6 +325,8 @@ def _progress(stack: ExitStack) -> Progress:
 
 def _encryption(path: Path | None) -> EncryptionConfig | None:
     if path is None:
+        with suppress(KvshimError, OSError):  # without it, only encrypted values are unreadable
+            return _encryption(found) if (found := encryption_file()) else None
         return None
     refuse_unreadable(path)
     try:

@@ -17,6 +17,7 @@ from kvshim.config import SetupFor
 from kvshim.config.service_variables import service_data_dir
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import UsedStore
+from kvshim.machine.kubernetes.k3s.settings import K3sSettings
 
 if TYPE_CHECKING:
     from kvshim.machine.kubernetes.steps import Distribution
@@ -78,6 +79,29 @@ def removed_node_lines(data_dir: Path) -> Iterator[str]:
         yield f"  systemctl disable --now {found.unit} kvshim"
         yield f"If it has a Node, delete that on a remaining machine ({found.page}):"
         yield f"  {shell(*found.kubectl)} delete node NAME"
+        yield from _known_secrets(found)
+
+
+def _known_secrets(found: Distribution) -> Iterator[str]:
+    """Each of these would give away those after it."""
+    own = "CAs and keys"
+    own = f"token, and then its {own}" if found.kind is SetupFor.K3S else own
+    yield "That machine still has the cluster's data and keys. Erase its disk. If it may be in"
+    yield "other hands, cut it off, and change these in order (SECURITY.md#a-removed-machine):"
+    yield "  1. kvshim's CA"
+    yield "  2. the backup destination's credentials and the backup key, on every member"
+    yield f"  3. {found.name}'s {own}"
+    yield "  4. all that was in a Secret, and the notification URLs"
+
+
+def encryption_file() -> Path | None:
+    """The file with which this machine's K3s would encrypt Secrets. It need not exist."""
+    with suppress(KvshimError, OSError):
+        if K3sSettings.is_installed_in(distributions.ROOT):
+            found = K3sSettings(distributions.ROOT)
+            generated = found.server_dir / "cred/encryption-config.json"
+            return Path(found.own_encryption_file or generated)
+    return None
 
 
 def _served_by(data_dir: Path) -> Distribution | None:

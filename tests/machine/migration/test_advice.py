@@ -201,7 +201,9 @@ def test_standby_takes_a_certificate_from_a_voter_and_its_removal_names_the_serv
         assert "--from DIR" in site.run("certs", "client", f"--into={site.root}/copy")
         assert main([*install, f"--from={site.root}/copy"]) == 0
         assert site.files.key.read_bytes() == (site.root / "copy/client.key").read_bytes()
-        assert f"disable --now {UNITS['microk8s']}" in site.run("remove-node", "two")
+        said = site.run("remove-node", "two")
+        assert f"disable --now {UNITS['microk8s']}" in said
+        assert says(said, wording("migrate.removed_keeps_keys"))
     finally:
         standby.kill()
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
