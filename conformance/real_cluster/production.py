@@ -26,6 +26,7 @@ CREDENTIALS = {
 S3_QUESTIONS = ("S3 endpoint", "Region", "Access key ID", "Secret access key")
 BACKUPS_QUESTION, KEY_QUESTION = "Where should backups go", 'Type "yes"'
 SOURCE_QUESTION = "Where are the backups"
+TOKEN_QUESTION = "K3s's token"
 URL_QUESTIONS = ("Where should messages go", "Heartbeat URL")
 BACKUP_KEY = re.compile(r"AGE-SECRET-KEY-1\w+")
 SECRETS = ("AGE-SECRET-KEY-1", SECRET, *list(CREDENTIALS.values())[2:])
@@ -84,6 +85,7 @@ def log_in(lab: Lab, node: Node) -> Session:
         SOURCE_QUESTION: lab.notes.get("source", destination),
         "Backup key": lab.notes.get("key", ""),
         **dict(zip(URL_QUESTIONS, urls, strict=True)),
+        TOKEN_QUESTION: lab.notes.get("token", ""),
         "[Y/n]": "y",
     }
     return Session(node, answers, lab.notes.setdefault("transcript", []))

@@ -3,6 +3,7 @@
 import re
 import signal
 
+from conformance.distributions.k3s_bootstrap import TOKEN
 from conformance.real_cluster import production
 from conformance.real_cluster.bare_disk import LEDGER_KUBECONFIG
 from conformance.real_cluster.blocks import block
@@ -17,6 +18,7 @@ from conformance.real_cluster.production import (
     LOCAL,
     S3_QUESTIONS,
     SHARE,
+    TOKEN_QUESTION,
     URL_QUESTIONS,
     log_in,
     outside,
@@ -81,7 +83,7 @@ def set_up_despite_interrupts(lab: Lab, shell: Session, command: str) -> str:
     output = set_up(lab, shell, command)
     keep_key(lab, shell)
     if " join " in command:
-        assert shell.asked == []
+        assert shell.asked == [TOKEN_QUESTION] * (lab.notes["destination"] == LOCAL)
     elif not interrupts:
         assert shell.asked == QUESTIONS[lab.notes["destination"]]
     return output
@@ -93,8 +95,10 @@ def keep_key(lab: Lab, shell: Session) -> None:
 
 
 def join_commands(lab: Lab, line: str = "sudo kvshim join …") -> list[str]:
-    values = {JOIN_LINE: line.removeprefix("sudo kvshim join "), "TOKEN…": lab.notes["token"]}
-    return entries(block("production-join", values))
+    """With K3s's installer. The stand-in has only one version."""
+    values = {JOIN_LINE: line.removeprefix("sudo kvshim join ")}
+    install, join = entries(block("production-join", values))
+    return [install, f"{join} &&\n  curl -sfL https://get.k3s.io | sh -"]
 
 
 def entries(text: str) -> list[str]:
@@ -115,7 +119,8 @@ def first_machine(lab):
     install, setup = entries(block("production-first"))
     with log_in(lab, lab[1]) as shell:
         shell.run(install)
-        lab.notes["token"] = set_up_despite_interrupts(lab, shell, setup).splitlines()[-1]
+        set_up_despite_interrupts(lab, shell, setup)
+    lab.notes["token"] = lab[1].read(str(TOKEN)).strip()
     lab.start_ledger(lab[1].read(LEDGER_KUBECONFIG), servers=API_SERVERS[:3])
 
 

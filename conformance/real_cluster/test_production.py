@@ -5,11 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from conformance.distributions.k3s_bootstrap import K3S, NEWER_FILES, OTHER_TOKEN
+from conformance.distributions.k3s_bootstrap import OTHER_TOKEN
 from conformance.real_cluster import host, member_down, production
 from conformance.real_cluster.bare_disk import bare_disk
 from conformance.real_cluster.blocks import block
-from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.node import CommandFailed, Node
 from conformance.real_cluster.production import (
     BACKUP_KEY,
@@ -112,27 +111,17 @@ def lose_machines_and_restore(lab):
     for node, join in zip(others, printed(output, "join"), strict=True):
         with log_in(lab, node) as shell:
             set_up(lab, shell, join)
-    assert_other_tokens_are_refused(lab, others[0], k3s)
+    assert_other_tokens_are_refused(others[0], k3s)
     lab.each(new, lambda node: run(lab, node, k3s))
 
 
-def assert_other_tokens_are_refused(lab: Lab, node: Node, install: str) -> None:
-    """Not in the transcript, since this checks the stand-in.
-
-    A start without a token leaves files with which the right token fails too.
-    """
-    token = lab.notes["token"]
-    for command, error in (
-        (install.replace(f"K3S_TOKEN={token}", ""), OTHER_TOKEN),
-        (install, NEWER_FILES),
-        (install.replace(token, "other"), OTHER_TOKEN),
-    ):
-        since = time.time()
-        with Session(node, {}, []) as shell, pytest.raises(CommandFailed):
-            shell.run(command)
-        node.run("systemctl stop k3s")
-        node.wait(f"journalctl -t k3s --since=@{since:.3f} | grep -F '{error}'", 20)
-    node.run(f"rm -r {K3S}/{{tls,cred}}")
+def assert_other_tokens_are_refused(node: Node, install: str) -> None:
+    """Not in the transcript, since this checks the stand-in."""
+    since = time.time()
+    with Session(node, {}, []) as shell, pytest.raises(CommandFailed):
+        shell.run(install.replace("| sh", "| K3S_TOKEN=other sh"))
+    node.run("systemctl stop k3s")
+    node.wait(f"journalctl -t k3s --since=@{since:.3f} | grep -F '{OTHER_TOKEN}'", 20)
 
 
 def uninstall(lab):

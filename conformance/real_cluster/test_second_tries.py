@@ -115,7 +115,7 @@ def reinstall_without_setup(lab):
 def reinstall_and_start_afresh(lab):
     with log_in(lab, lab[1]) as shell:
         output = shell.run("sudo k3s-uninstall.sh && sudo kvshim setup")
-        assert "K3S_TOKEN=" in output
+        assert f"{K3S}/token" in output
         refusal = shell.run(re.search(r"`(.*--new-cluster)`", output)[1], REFUSED)
         output = follow(shell, refusal, "if you want an empty cluster")
         assert install_k3s(lab, shell, output) == INSTALL_K3S

@@ -240,6 +240,8 @@ class StatusCode(StrEnum):
     NOT_ENABLED = "not-enabled", CodeRule(_WARNING)
     OWN_STORE = "own-store", CodeRule(_WARNING)
     K3S_SETTINGS = "k3s-settings", CodeRule(_WARNING)
+    K3S_TOKEN = "k3s-token", CodeRule(_WARNING)
+    K3S_TOKEN_NOT_KEPT = "k3s-token-not-kept", CodeRule(_INFO)
     UNFINISHED = "unfinished", CodeRule(_WARNING)
     UNCLEAN_STARTS = "unclean-starts", CodeRule(_WARNING)
     NODE_WAITS = (

@@ -1,4 +1,4 @@
-"""The warning that K3s's servers differ, from this machine's files and its member's store."""
+"""The warnings about K3s's settings and token, from this machine's files and its store."""
 
 import platform
 from collections.abc import Iterator
@@ -10,11 +10,13 @@ from typing import Final
 from kvshim.admin.status import Cause, NodeStatus
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Step
-from kvshim.base.types import KeyRange
+from kvshim.base.errors import KvshimError
+from kvshim.config.service_variables import service_setting
 from kvshim.machine.kubernetes.k3s import equal_settings, nodes
+from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap
 from kvshim.machine.kubernetes.k3s.settings import K3sSettings
+from kvshim.machine.kubernetes.k3s.tokens import K3sTokens
 from kvshim.store.backend.paged_reader import PagedReader, store_in
-from kvshim.store.backend.version_ids import first_id
 
 _ENCRYPTED_BY_K3S: Final = (b"k8s:enc:aescbc:v1:aescbckey", b"k8s:enc:secretbox:v1:secretboxkey")
 _SECRETS_READ_MAX: Final = 10
@@ -28,12 +30,14 @@ def k3s_causes(found: K3sSettings, status: NodeStatus, data_dir: Path) -> Iterat
         return
     with closing(PagedReader(path)) as store:
         finding = _difference(found, store) or _missing_encryption(found, store)
+        bootstrap = K3sBootstrap.read(store.with_prefix)
     if finding:
         where = f"{found.config_file}, in a file of {found.drop_in.parent}, or in K3s's unit"
         yield StatusCode.K3S_SETTINGS.cause(
             f"K3s's servers have different settings: {finding}",
             [Step(f"give all servers the same, in {where}"), _RESTART],
         )
+    yield from _token_causes(found, bootstrap)
 
 
 def _difference(found: K3sSettings, store: PagedReader) -> str:
@@ -57,7 +61,29 @@ def _missing_encryption(found: K3sSettings, store: PagedReader) -> str:
     return ""
 
 
+def _token_causes(found: K3sSettings, bootstrap: K3sBootstrap) -> Iterator[Cause]:
+    key_file, tokens = service_setting("backup-key-file"), K3sTokens(found, ())
+    if not bootstrap.token_hash or not found.has_run or tokens.rotation is not None:
+        return
+    setup = "kvshim setup"
+    try:
+        tokens.require_no_other(bootstrap.token_hash, Step("check the result", setup))
+    except KvshimError as error:
+        yield StatusCode.K3S_TOKEN.cause(error.finding, error.steps)
+        return
+    if key_file and bootstrap.is_sealed:
+        return
+    if not tokens.find(bootstrap):
+        yield StatusCode.K3S_TOKEN.cause(
+            "K3s's token was rotated, and K3s on this machine would not start without the new one",
+            [Step("enter it", setup)],
+        )
+    elif key_file:
+        yield StatusCode.K3S_TOKEN_NOT_KEPT.cause(
+            "the backups lack K3s's current token, so a restore on new machines would ask for it",
+            [Step("add it", setup)],
+        )
+
+
 def _values(store: PagedReader, folder: str) -> Iterator[bytes]:
-    keys = KeyRange(folder.encode(), f"{folder.removesuffix('/')}0".encode())
-    for _, revision, sub_revision, *_ in store.entries(keys, store.revisions()[1]):
-        yield store.value(first_id(revision) + sub_revision)
+    return (pair.value for pair in store.with_prefix(folder.encode()))

@@ -11,9 +11,8 @@ from kvshim.machine.dialog import Dialog
 from kvshim.machine.kubernetes.distribution import DistributionSettings
 from kvshim.machine.kubernetes.foreign_settings import read_text
 from kvshim.machine.kubernetes.k3s import elections, equal_settings, nodes
-from kvshim.machine.kubernetes.k3s.settings import K3sSettings
+from kvshim.machine.kubernetes.k3s.settings import AGENT_TOKEN, K3sSettings
 from kvshim.machine.kubernetes.sources import StoreEndpoint
-from kvshim.machine.kubernetes.units import unit_files
 from kvshim.machine.services import systemd
 from raft.paths import is_file
 
@@ -51,19 +50,34 @@ def take_settings(
     servers = [each for each in servers if not each.is_lost] or servers
     if not servers:
         return []
-    path, own = equal_settings.path_of(found), K3sSettings(found.root)
-    own.read(unit_files(own.root, own.unit), ignored=path.name)
+    path = equal_settings.path_of(found)
+    own = found.without(path)
     lines, problems = equal_settings.taken(own, {each.name: each.values for each in servers})
+    if any(each.has_agent_token for each in servers) and not any(map(own.text, AGENT_TOKEN)):
+        problems.append(  # or K3s starts once, and then finds its passwords newer than the store's
+            f"K3s's servers have an agent-token, which is secret: set the same in {own.config_file}"
+        )
     # Also after a problem, so that an earlier run's file does not override the user's value.
     _write(path, equal_settings.file_text(lines))
     if lines:
         dialog.say(
-            f"Wrote the settings that all K3s servers must share to {path}. Do not pass them as"
-            " flags too:",
+            f"Wrote the settings that all K3s servers must share to {path}:",
             *(f"  {line}" for line in lines),
         )
     found.cluster_versions = nodes.versions_of(servers)
     return problems
+
+
+def make_way(dialog: Dialog, found: K3sSettings) -> None:
+    """Withdraw what the user has set since. K3s would join two lists, or mix two elections."""
+    if elections.is_mixed(found):
+        write_leases(dialog, found)
+    path = equal_settings.path_of(found)
+    if text := _content(path):
+        users = found.without(path).settings
+        lines = text.splitlines(keepends=True)
+        if _write(path, "".join(x for x in lines if not users.get(x.partition(":")[0]))):
+            dialog.say(f"Removed the settings that you have set elsewhere from {path}.")
 
 
 def _content(path: Path) -> str:

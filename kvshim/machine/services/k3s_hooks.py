@@ -17,7 +17,6 @@ from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import unfinished
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import UsedStore
-from kvshim.machine.kubernetes.k3s import elections
 from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap, hash_of
 from kvshim.machine.kubernetes.k3s.settings import K3sSettings
 from kvshim.machine.kubernetes.k3s.store import K3sStore
@@ -44,8 +43,7 @@ def service_tokens() -> K3sTokens | None:
 def before_start(dialog: Dialog) -> None:
     if (tokens := service_tokens()) is None:
         return
-    if elections.is_mixed(tokens.k3s):
-        k3s_drop_ins.write_leases(dialog, tokens.k3s)
+    k3s_drop_ins.make_way(dialog, tokens.k3s)
     tokens.keep(tokens.own)
     watch_token(tokens)
     with K3sStore.of(tokens.k3s) as store:

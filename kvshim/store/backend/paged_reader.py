@@ -16,7 +16,7 @@ import apsw
 from google_crc32c import extend
 
 from kvshim.base.errors import DamagedRow, KvshimError, Outdated, StartupError, StorageError
-from kvshim.base.types import KeyRange
+from kvshim.base.types import KeyRange, KeyValue
 from kvshim.store.backend import schema
 from kvshim.store.backend import statements as sql
 from kvshim.store.backend.copying import copy_database
@@ -143,6 +143,15 @@ class PagedReader:
             if len(rows) < PAGE_ROWS:
                 return
             keys = keys.after(rows[-1][0])
+
+    def with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
+        """The present keys that begin with a prefix, whose last byte is not 0xff."""
+        keys = KeyRange(prefix, prefix[:-1] + bytes([prefix[-1] + 1]))
+        for key, revision, sub, created, version, lease, _ in self.entries(
+            keys, self.revisions()[1]
+        ):
+            value = self.value(revision << SUB_BITS | sub)
+            yield KeyValue(key, value, created, revision, version, lease, sub)
 
     def keys_ending_in(self, ending: bytes) -> Iterator[bytes]:
         """The present keys with this ending. Very long keys are truncated."""

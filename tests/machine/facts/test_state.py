@@ -8,8 +8,10 @@ import pytest
 
 from kvshim.admin.status import NOT_DIAGNOSED, Health, NodeStatus
 from kvshim.admin.status_codes import StatusCode
-from kvshim.machine.facts import causes, service_state
+from kvshim.base.kubernetes_folders import SEALED_TOKEN_KEY
+from kvshim.machine.facts import causes, k3s_causes, service_state
 from kvshim.machine.facts.state import HostState
+from kvshim.machine.kubernetes.k3s.bootstrap import hash_of
 from kvshim.store.backend.member_file import Began, MemberNote, write_member
 from tests.inspection.support import write_store
 from tests.machine.facts.made_up import (
@@ -21,7 +23,7 @@ from tests.machine.facts.made_up import (
     MadeUpHost,
     k3s_node,
 )
-from tests.support.distributions import k0s_files, k3s_files, microk8s_files
+from tests.support.distributions import K3S_UNIT, SECRET, k0s_files, k3s_files, microk8s_files
 
 MANIFEST = "etc/kubernetes/manifests/kube-apiserver.yaml"
 ON_POSTGRES = {CONFIG: "datastore-endpoint: postgres://k3s@db/k3s\n"}
@@ -186,6 +188,29 @@ def test_status_warns_of_a_server_that_cannot_read_the_secrets(machine, codes, c
     assert codes() == [StatusCode.K3S_SETTINGS]
     machine.write({CONFIG: cure})
     assert codes() == []
+
+
+def test_status_warns_of_a_token_with_which_k3s_would_not_start(machine, codes):
+    machine.write({**HAS_RUN, **DROP_IN})
+    write_store(machine.data_dir, [(f"/bootstrap/{hash_of(SECRET)}".encode(), b"x")])
+    assert codes() == []
+    rotated = (f"/bootstrap/{hash_of('new')}".encode(), b"x")
+    write_store(machine.data_dir, [rotated])
+    assert codes() == [StatusCode.K3S_TOKEN], "its unit has the old token"
+    machine.write({K3S_UNIT: "[Service]\nExecStart=k3s server", f"{SERVER}/token": SECRET})
+    assert codes() == [StatusCode.K3S_TOKEN], "it lacks the new token"
+    machine.write({f"{SERVER}/token": "new"})
+    assert codes() == []
+
+
+def test_status_notes_a_token_that_encrypted_backups_lack(machine, health, monkeypatch):
+    monkeypatch.setattr(k3s_causes, "service_setting", lambda _: "/etc/kvshim/backup.key")
+    machine.write({**HAS_RUN, **DROP_IN})
+    write_store(machine.data_dir, [(f"/bootstrap/{hash_of(SECRET)}".encode(), b"x")])
+    assert [cause.code for cause in health().causes] == [StatusCode.K3S_TOKEN_NOT_KEPT]
+    assert health().healthy
+    write_store(machine.data_dir, [(SEALED_TOKEN_KEY, f"{hash_of(SECRET)} c1\n".encode())])
+    assert not health().causes
 
 
 def test_kubeadm_behind_a_load_balancer_is_known_by_its_ca(machine):

@@ -225,3 +225,22 @@ def test_failed_read_is_a_problem(machine):
     client = Mock(**{"values.side_effect": KvshimError("no leader")})
     (problem,) = k3s_drop_ins.take_settings(Mock(), machine.read().kubernetes, client)
     assert says(problem, wording("setup.k3s_nodes_unread", error="no leader"))
+
+
+def test_setting_that_the_installer_repeats_is_not_given_twice(machine):
+    network = "--cluster-cidr=10.8.0.0/16"
+    join(machine, k3s_node("one", network, "--secrets-encryption"))
+    machine.write(k3s_files(network))
+
+    k3s_drop_ins.make_way(Mock(), machine.read().kubernetes)
+
+    settings = machine.read().kubernetes.settings
+    assert [len(settings[name]) for name in ("cluster-cidr", "secrets-encryption")] == [1, 1]
+
+
+def test_agent_token_of_the_servers_must_be_set_here_too(machine):
+    node = k3s_node("one", "--agent-token=********")
+    (problem,) = join(machine, node)[1]
+    assert says(problem, wording("k3s_token.agent"))
+    machine.write({CONFIG: "agent-token-file: /etc/agent-token"})
+    assert join(machine, node)[1] == []

@@ -10,14 +10,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
+from kvshim.admin.calls import COMMIT, Empty
 from kvshim.backup.layout.encryption import Cipher, KeyFileError, Keyring
 from kvshim.base.errors import KvshimError
 from kvshim.base.kubernetes_folders import SEALED_TOKEN_KEY
 from kvshim.base.types import KeyValue
-from kvshim.inspection.opening import open_store
-from kvshim.inspection.source import Selection, consistently
-from kvshim.inspection.store_source import StoreSource
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
+from kvshim.store.backend.paged_reader import PagedReader, store_in
 
+_COMMIT_SECONDS_MAX: Final = 5.0
 _PREFIX: Final = b"/bootstrap/"
 
 
@@ -60,20 +61,18 @@ class K3sBootstrap:
     @classmethod
     def in_file(cls, store: Path) -> Self:
         """Raises `KvshimError`."""
-        return cls._in(StoreSource(store))
+        with closing(PagedReader(store)) as reader:
+            return cls.read(reader.with_prefix)
 
     @classmethod
     def of_node(cls, data_dir: Path) -> Self:
         """The node may be stopped. Empty if its store cannot be read."""
         with suppress(KvshimError, OSError):
-            return consistently(lambda: cls._in(open_store(data_dir)))
+            with suppress(AdminError):
+                AdminClient(data_dir / SOCKET_NAME, _COMMIT_SECONDS_MAX).call(COMMIT, Empty())
+            if (path := store_in(data_dir)) is not None:
+                return cls.in_file(path)
         return cls()
-
-    @classmethod
-    def _in(cls, source: StoreSource) -> Self:
-        with closing(source):
-            state = source.state(source.reach().newest.revision)
-            return cls.read(lambda prefix: state.objects(Selection.of_prefix(prefix)))
 
     @property
     def key(self) -> bytes:

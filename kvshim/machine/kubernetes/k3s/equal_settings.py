@@ -43,7 +43,9 @@ _RULES: Final = {
     "disable-network-policy": _SWITCH,
     "disable": _SWITCH,  # whether the list has servicelb
 }
-_HEADER: Final = "# Taken by kvshim from the cluster's servers. Edit it: it overrides config.yaml."
+_HEADER: Final = (
+    "# Taken by kvshim from the cluster's servers. Your own value replaces one of these."
+)
 
 type Values = Mapping[str, str]
 """The value in force of each setting in the table."""

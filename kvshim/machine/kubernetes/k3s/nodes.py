@@ -30,6 +30,7 @@ class K3sServer:
     version: str
     """Empty if it is not that of a release."""
     values: Values
+    has_agent_token: bool
     is_lost: bool
     """Its kubelet has stopped reporting. Wrong settings alone make a Node only unready."""
 
@@ -64,6 +65,8 @@ def _server(value: bytes) -> K3sServer | None:
         name,
         version if re.fullmatch(_VERSION, version) else "",
         values_in(flags_in(words)),
+        has_agent_token=b"K3S_AGENT_TOKEN" in annotations.get(b"k3s.io/node-env", b"")
+        or any(word.startswith("--agent-token") for word in words),
         is_lost=_pairs(status[4]).get(b"Ready") == b"Unknown",  # of the conditions
     )
 

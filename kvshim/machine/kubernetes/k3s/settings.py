@@ -31,10 +31,18 @@ from raft.paths import exists, is_dir, is_file
 
 DROP_IN_NAME: Final = "zz-kvshim.yaml"
 TLS_SETTINGS: Final = ("datastore-cafile", "datastore-certfile", "datastore-keyfile")
+AGENT_TOKEN: Final = ("agent-token", "agent-token-file")
 _SHORT_FLAGS: Final = {"c": "config", "d": "data-dir", "s": "server", "t": "token"}
 _VARIABLES: Final = {
     f"K3S_{name.upper().replace('-', '_')}": name
-    for name in ("data-dir", "token", "token-file", "datastore-endpoint", *TLS_SETTINGS)
+    for name in (
+        "data-dir",
+        "token",
+        "token-file",
+        *AGENT_TOKEN,
+        "datastore-endpoint",
+        *TLS_SETTINGS,
+    )
 }
 _TRACES: Final = (
     "etc/systemd/system/k3s-*.service",  # from INSTALL_K3S_NAME
@@ -150,6 +158,12 @@ class K3sSettings(DistributionSettings):
                 self.settings[name] = earlier + [SettingInFile(x, path) for x in texts(value)]
         for name, text in flags:
             self.settings.setdefault(name, []).append(SettingInFile(text, command.origin))
+
+    def without(self, drop_in: Path) -> K3sSettings:
+        """The settings as they would be without one of kvshim's files."""
+        others = K3sSettings(self.root)
+        others.read(unit_files(self.root, self.unit), drop_in.name)
+        return others
 
     def text(self, name: str) -> str:
         values = self.settings.get(name)

@@ -12,12 +12,10 @@ from kvshim.base.files import sync, write_text_durably
 from kvshim.machine.kubernetes.foreign_settings import SettingInFile, flags_in, read_text
 from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap, hash_of
 from kvshim.machine.kubernetes.k3s.settings import K3sSettings
-from kvshim.machine.kubernetes.units import unit_files
 from kvshim.machine.root_shell import make_parent
 from raft.paths import exists
 
 ROTATION_FILE: Final = "etc/kvshim/k3s-next-token"
-TOKEN_DROP_IN_NAME: Final = "zzz-kvshim-token.yaml"
 
 
 class TokenRotation(NamedTuple):
@@ -39,7 +37,7 @@ class K3sTokens:
         self.file = k3s.server_dir / "token"
         self.history = k3s.root / "etc/kvshim/k3s-tokens"
         self.rotation_file = k3s.root / ROTATION_FILE
-        self.drop_in = k3s.drop_in.with_name(TOKEN_DROP_IN_NAME)
+        self.drop_in = k3s.drop_in.with_name("zzz-kvshim-token.yaml")
 
     @property
     def own(self) -> str:
@@ -110,8 +108,7 @@ class K3sTokens:
 
     def _named(self) -> SettingInFile | None:
         """The token by which the user's settings override `server/token`."""
-        users = K3sSettings(self.k3s.root)
-        users.read(unit_files(users.root, users.unit), TOKEN_DROP_IN_NAME)
+        users = self.k3s.without(self.drop_in)
         if file := users.text("token-file"):
             origin = users.settings["token-file"][-1].origin
             return None if Path(file) == self.file else SettingInFile(_text_in(Path(file)), origin)

@@ -9,7 +9,7 @@ from kvshim.machine.facts import unfinished
 from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap
 from kvshim.machine.services import k3s_hooks, node_units
 from tests.machine.facts.made_up import CONFIG, SERVER
-from tests.machine.k3s.model import FILES
+from tests.machine.kubernetes.k3s.model import FILES
 from tests.support.distributions import K3S_UNIT
 from tests.support.messages import says, wording
 
@@ -125,8 +125,11 @@ def test_script_can_give_the_old_token_in_a_variable(cluster, monkeypatch):
 @pytest.mark.parametrize(
     ("files", "cause"),
     [
-        ({CONFIG: "token: first\n"}, "overridden"),
-        ({K3S_UNIT: "[Service]\nExecStart=k3s server --token-file=ROOT/t\n"}, "flag"),
+        ({CONFIG: "token: first\n"}, wording("k3s_token.overridden")),
+        (
+            {K3S_UNIT: "[Service]\nExecStart=k3s server --token-file=ROOT/t\n"},
+            wording("k3s_token.flag"),
+        ),
     ],
 )
 def test_settings_that_would_stop_k3s_are_refused_before_the_stop(cluster, files, cause):
@@ -135,7 +138,7 @@ def test_settings_that_would_stop_k3s_are_refused_before_the_stop(cluster, files
     one.write({"t": "second"})
     with pytest.raises(KvshimError) as refusal:
         cluster.restore(one, backup)
-    assert says(refusal.value, wording(f"k3s_token.{cause}"))
+    assert says(refusal.value, cause)
     assert one.accepted
 
 

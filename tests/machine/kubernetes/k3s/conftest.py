@@ -1,6 +1,6 @@
 import pytest
 
-from tests.machine.k3s.model import Cluster, running_node
+from tests.machine.kubernetes.k3s.model import Cluster, running_node
 
 
 @pytest.fixture(scope="package")
