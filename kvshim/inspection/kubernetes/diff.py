@@ -1,6 +1,5 @@
 """How two versions of a value differ, and which program made the change. None means absent."""
 
-import difflib
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -8,6 +7,7 @@ from enum import Enum
 from typing import Any, Final
 
 from kvshim.base.text import printable
+from kvshim.inspection.kubernetes.line_diff import hunks
 from kvshim.inspection.kubernetes.masking import Hidden
 from kvshim.inspection.kubernetes.paths import Path, format_path, lookup
 from kvshim.inspection.kubernetes.render import as_text, to_yaml
@@ -23,8 +23,6 @@ _LAST_APPLIED: Final = (
 _ITEM_KEYS: Final = ("name", "type", "uid", "ip", "key")
 """Fields that identify an item of a list, so that an insertion does not change all later ones."""
 _SHOWN_CHARACTERS: Final = 60
-_DIFFED_LINES: Final = 2000
-"""difflib's time is quadratic. A longer changed part is shown as removed and added."""
 
 
 class Absent(Enum):
@@ -82,7 +80,7 @@ def unified(old: Value | None, new: Value | None) -> list[str]:
     """The printable lines of a unified diff, without file names. Empty if nothing changed."""
     before, after = _content(old), _content(new)
     known: dict[str, str] = {}
-    return list(_hunks(_lines(old, before, known), _lines(new, _mark_hidden(before, after), known)))
+    return list(hunks(_lines(old, before, known), _lines(new, _mark_hidden(before, after), known)))
 
 
 def manager(old: Value | None, new: Value | None) -> str:
@@ -186,7 +184,7 @@ def _shorten(text: str, start: int = 0) -> str:
     return "..." * bool(start) + text[start:end] + "..." * (len(text) > end)
 
 
-def _common_start(old: str | list[str], new: str | list[str]) -> int:
+def _common_start(old: str, new: str) -> int:
     differing = (i for i, (a, b) in enumerate(zip(old, new, strict=False)) if a != b)
     return next(differing, min(len(old), len(new)))
 
@@ -207,30 +205,6 @@ def _lines(value: Value | None, content: object, known: dict[str, str]) -> list[
     fields = {json.dumps(each): each for each in sorted(content.items())}
     known |= {text: to_yaml(dict([fields[text]])) for text in fields.keys() - known}
     return "".join(known[text] for text in fields).split("\n")[:-1]
-
-
-def _hunks(old: list[str], new: list[str]) -> Iterator[str]:
-    if old == new:
-        return
-    head = _common_start(old, new)
-    tail = _common_start(old[head:][::-1], new[head:][::-1])
-    head, tail = max(0, head - 3), max(0, tail - 3)  # three lines of context
-    old, new = old[head : len(old) - tail], new[head : len(new) - tail]
-    groups: list[list[Any]] = [[("replace", 0, len(old), 0, len(new))]]
-    if min(len(old), len(new)) <= _DIFFED_LINES:
-        groups = list(difflib.SequenceMatcher(None, old, new).get_grouped_opcodes())
-    for group in groups:
-        (_, old_start, _, new_start, _), (_, _, old_end, _, new_end) = group[0], group[-1]
-        yield f"@@ -{_range(head, old_start, old_end)} +{_range(head, new_start, new_end)} @@"
-        for tag, old_start, old_end, new_start, new_end in group:
-            mark = " " if tag == "equal" else "-"
-            yield from (mark + line for line in old[old_start:old_end])
-            if tag != "equal":
-                yield from ("+" + line for line in new[new_start:new_end])
-
-
-def _range(offset: int, start: int, end: int) -> str:
-    return f"{offset + start + (end > start)},{end - start}"
 
 
 def _managed_fields(value: Value | None) -> list[dict[str, Any]]:

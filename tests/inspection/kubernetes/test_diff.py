@@ -1,7 +1,12 @@
 """What changed between two versions, and who changed it."""
 
-import pytest
+from unittest.mock import patch
 
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kvshim.inspection.kubernetes import line_diff
 from kvshim.inspection.kubernetes.diff import changes, manager, summary, unified
 from kvshim.inspection.kubernetes.noise import is_noise
 from kvshim.inspection.kubernetes.values import Decoder
@@ -111,3 +116,39 @@ def test_a_removal_has_a_manager_only_if_an_entry_has_a_new_time():
     assert manager(old, widget({"m": {}}, managedFields=[entry("helm", {"f:m": {}})])) == ""
     applied = widget({"m": {}}, managedFields=[entry("helm", {"f:m": {}}, LATER)])
     assert manager(old, applied) == "helm"
+
+
+def marked(old, new):
+    lines = unified(*(decode("".join(f"{line}\n" for line in e).encode()) for e in (old, new)))
+    return [line for line in lines if line[0] in "+-"]
+
+
+@pytest.mark.parametrize("distinct", [1, 7, 9000])
+def test_two_distant_changes_in_a_large_value_mark_only_their_lines(distinct):
+    old = [n % distinct for n in range(9000)]
+    old[100], old[8900] = "a", "b"
+    new = [{"a": "c", "b": "d"}.get(line, line) for line in old]
+    assert marked(old, new) == ["-a", "+c", "-b", "+d"]
+
+
+def test_thousands_of_changes_and_a_moved_block_mark_only_their_lines():
+    old = [line for n in range(3000) for line in (f"name {n}", f"value {n % 5}", "end")]
+    assert len(marked(old, [line.replace("value 1", "value 2") for line in old])) == 2 * 600
+    assert len(marked(old, old[900:] + old[:900])) == 2 * 900
+
+
+@given(*[st.lists(st.sampled_from("aabbcdefg"), max_size=30)] * 2, st.sampled_from([2, 500]))
+def test_the_hunks_turn_the_old_lines_into_the_new_ones(old, new, edits_max):
+    with patch.object(line_diff, "_EDITS_MAX", edits_max):
+        lines = list(line_diff.hunks(old, new))
+    built, at = [], 0
+    for line in lines:
+        if line[0] == "@":
+            first, count = map(int, line.split()[1][1:].split(","))
+            built += old[at : (at := first - bool(count))]
+            continue
+        if line[0] != "+":
+            assert old[at] == line[1:]
+            at += 1
+        built += line[1:] * (line[0] != "-")
+    assert built + old[at:] == new
