@@ -13,6 +13,7 @@ from typing import Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.inspection.inspector import Inspector
+from kvshim.inspection.kubernetes import protobuf
 from kvshim.inspection.kubernetes.definitions import DEFINITIONS
 from kvshim.inspection.kubernetes.keys import Name, parse_key, resource_prefix
 from kvshim.inspection.kubernetes.labels import LabelSelector
@@ -117,6 +118,8 @@ class Chosen:
         if not (choice.labels or choice.fields or choice.terminating):
             return True
         stored = self._state.value(entry.revision, entry.sub)
+        if choice.labels is not None and _has_other_labels(stored, choice.labels):
+            return False
         value = self._inspector.decoder.decode(entry.key, stored)
         if value.format is not Format.OBJECT:  # it would match `app!=web`
             self.left_out[Exclusion.UNREADABLE] += 1
@@ -176,3 +179,14 @@ class Chosen:
             str(lookup(spec, ("names", "kind"))),
             lookup(spec, ("scope",)) != "Cluster",
         )
+
+
+def _has_other_labels(stored: bytes, wanted: LabelSelector) -> bool:
+    """Rules out most objects without decoding them. What is chosen must be readable as a whole."""
+    if not stored.startswith(protobuf.MAGIC):
+        return False
+    try:
+        labels = protobuf.read_path(protobuf.unwrap(stored), ("metadata", "labels"))
+    except protobuf.DAMAGE:
+        return False
+    return not wanted.matches({"metadata": {"labels": labels}})

@@ -1,8 +1,9 @@
 """Reads an incident for its plan: the selection, its dependents, and the deletions near it."""
 
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
+from functools import lru_cache
 from itertools import chain
 from typing import Final
 
@@ -21,7 +22,7 @@ from kvshim.inspection.kubernetes.lifecycle import (
     may_be_work,
     true_conditions,
 )
-from kvshim.inspection.kubernetes.manifests import is_terminating, items
+from kvshim.inspection.kubernetes.manifests import is_terminating, items, without_idle_managers
 from kvshim.inspection.kubernetes.paths import lookup
 from kvshim.inspection.kubernetes.plan import KnownObjects, LeftOut, Plan
 from kvshim.inspection.kubernetes.undo import Incident, name_list, plan_incident
@@ -166,7 +167,10 @@ class _Planner:
                 or (scope.release and (is_near or is_gone))
                 or (scope.covers(name) if scope.window is None else name in scope.window)
             ):
-                past[name] = self._decoder.decode(entry.key, state.value(entry.revision, entry.sub))
+                value = self._decoder.decode(entry.key, state.value(entry.revision, entry.sub))
+                if value.format is Format.OBJECT:
+                    value = replace(value, content=without_idle_managers(value.content))
+                past[name] = value
         return past
 
     def _ranges(self, source: Source, moment: Moment) -> list[Selection]:
@@ -190,7 +194,8 @@ class _Planner:
         if any(name.resource == "persistentvolumeclaims" for name in past):
             volumes = dict(read(source.state(moment.revision), "persistentvolumes"))
         is_live = store is not None and store.is_of_node and self._existing is Existing.LEAVE_OUT
-        return KnownObjects(self._present, volumes, lambda: read(self._now(), "services"), is_live)
+        present = lru_cache(maxsize=16)(self._present)  # each manifest asks for its APIService
+        return KnownObjects(present, volumes, lambda: read(self._now(), "services"), is_live)
 
     def _incident(
         self, source: Source, moment: Moment, past: dict[Name, Value], selected: list[Name]
@@ -273,9 +278,10 @@ class _Planner:
     ) -> None:
         scope, objects = self._scope, incident.objects
         homes = {*scope.namespaces, *(name.namespace for name in objects)} - {""}
-        removals = Removals(
-            self._inspector, lambda n: not (n.namespace and homes) or n.namespace in homes
-        )
+
+        def is_near(name: Name) -> bool:
+            return not (name.namespace and homes) or name.namespace in homes
+
         leaving = [name for name, value in objects.items() if is_leaving(value.content)]
 
         def is_repeated(name: Name) -> bool:
@@ -293,7 +299,9 @@ class _Planner:
             )
 
         is_dependent = dependence_on({} if scope.labels else objects)
-        near = removals.before(moment, is_lacking, leaving) if event == DELETION else []
+        near = []
+        if event == DELETION:
+            near = Removals(self._inspector, is_near).before(moment, is_lacking, leaving)
         timed = moment.time_ms is not None
         if earlier := {each.name: each.began.revision for each in near if belongs(each)}:
             span, names = "in the minute" if timed else "shortly", name_list(earlier)
@@ -303,7 +311,8 @@ class _Planner:
             )
         if names := name_list(each for each in earlier if is_repeated(each)):
             plan.warnings.append(f"Deleted twice: {names}. This plan undoes only the second time.")
-        near += removals.after(source, moment, self._newest)
+        beside = Removals(self._inspector, lambda name: is_near(name) and name not in objects)
+        near += beside.after(source, moment, self._newest)
         if others := {each.name for each in near if self._is_removed(each.name)} - {
             *earlier,
             *objects,

@@ -62,20 +62,20 @@ def _plan(inspector: Inspector, scope: Scope, since: When, until: When) -> Undo:
             left_out[name] = LeftOut.RECREATED
 
     undone = [
-        name
-        for _, name, _, old, new in changes
-        if old is None or name not in left_out
-        if old is None or any(scope.selects(name, each.content) for each in (old, new) if each)
+        c.name
+        for c in changes
+        if c.old is None or c.name not in left_out
+        if c.old is None or any(scope.selects(c.name, e.content) for e in (c.old, c.new) if e)
     ]
     scope = replace(scope, window=frozenset(undone))
     undo = plan_undo(inspector, scope, When(revision=window.after.revision))
     plan = undo.plan
     plan.left_out |= {name: why for name, why in left_out.items() if name not in plan.manifests}
     plan.problems += (
-        f"{name}, which may belong to it: {old.warning}"
-        for _, name, outcome, old, _ in changes
-        if old and old.format is Format.ENCRYPTED and outcome is Outcome.MODIFIED
-        if not (scope.selects(name, None) or scope.exclusions_of(name) or name in left_out)
+        f"{c.name}, which may belong to it: {c.old.warning}"
+        for c in changes
+        if c.old and c.old.format is Format.ENCRYPTED and c.outcome is Outcome.MODIFIED
+        if not (scope.selects(c.name, None) or scope.exclusions_of(c.name) or c.name in left_out)
     )
     _retire_records(plan, inspector.present())
     _report_created(plan)
@@ -105,7 +105,8 @@ def _refuse_gaps(window: Window, reach: Reach) -> None:
 def _changed_later(changes: list[NetChange], present: Objects) -> set[Name]:
     """It compares with the present, so a gap after the period hides nothing."""
     later = set()
-    for _, name, _, old, new in changes:
+    for change in changes:
+        name, old, new = change.name, change.old, change.new
         now, known = present(name), new or old
         assert known is not None
         if now is None:

@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from kvshim.base.errors import KvshimError
-from kvshim.base.files import write_draft
+from kvshim.base.files import create_private, sync, write_draft
 from kvshim.base.text import shell
 from kvshim.cli.sudo import give_to_user
 from kvshim.inspection.kubernetes.kubectl import line
@@ -37,10 +37,13 @@ def write_files(plan: Plan, steps: Steps, file: Path, *, force: bool) -> None:
     if os.path.lexists(folder):
         raise KvshimError(f"{folder} is in the way: remove it, or pass another name in --output")
     try:
-        write_draft(file, plan.yaml().encode())
+        with create_private(file) as draft:  # in pieces, to save memory
+            for number, name in enumerate(plan.manifests):
+                draft.write(b"---\n" * bool(number) + plan.document(name).encode())
+        sync(file)
         folder.mkdir(0o700)
-        for name, text in files.items():
-            write_draft(folder / name, text.encode())
+        for each, text in files.items():
+            write_draft(folder / each, text.encode())
     except OSError as error:
         with suppress(OSError):
             file.unlink()  # kubectl would accept a truncated file

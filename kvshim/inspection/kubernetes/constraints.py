@@ -8,6 +8,7 @@ from kvshim.inspection.kubernetes.keys import Name
 from kvshim.inspection.kubernetes.manifests import (
     Manifest,
     Refused,
+    copied,
     is_account_token,
     items,
     remove,
@@ -61,7 +62,7 @@ def keep_assigned(name: Name, manifest: Manifest, current: Manifest) -> None:
             fields -= {"clusterIPs", "ipFamilies"}  # the second family may come and go
     elif name.resource == "persistentvolumes":
         remove(manifest, ("spec", "claimRef"), "uid", "resourceVersion")
-    spec.update({each: now[each] for each in fields})
+    spec.update({each: copied(now[each]) for each in fields})
 
 
 def check_mutable(name: Name, manifest: Manifest, current: Manifest, schema: object) -> None:

@@ -59,6 +59,8 @@ def _definition(plan: Plan, name: Name, present: Objects) -> Manifest:
     key = Name(DEFINITIONS, "", name.resource)
     if key in plan.manifests:
         return plan.manifests[key]
+    if key in plan.definitions:
+        return plan.definitions[key]
     value = present(key)
     if value is None or is_terminating(value.content):
         raise Refused(
@@ -67,7 +69,7 @@ def _definition(plan: Plan, name: Name, present: Objects) -> Manifest:
         )
     if value.format is not Format.OBJECT:
         raise Refused(f"its definition is {value.warning or 'not a Kubernetes object'}")
-    return essence(value.content)
+    return plan.definitions.setdefault(key, essence(value.content))
 
 
 def check_definition(manifest: Manifest, current: Manifest | None = None) -> None:

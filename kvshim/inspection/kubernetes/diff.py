@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from kvshim.base.text import printable
 from kvshim.inspection.kubernetes.line_diff import hunks
-from kvshim.inspection.kubernetes.masking import Hidden
+from kvshim.inspection.kubernetes.masking import HIDDEN, Hidden
 from kvshim.inspection.kubernetes.paths import Path, format_path, lookup
 from kvshim.inspection.kubernetes.render import as_text, to_yaml
 from kvshim.inspection.kubernetes.values import Format, Value
@@ -48,8 +48,13 @@ def changes(old: Value | None, new: Value | None) -> list[FieldChange]:
     return sorted(_compare((), _content(old), _content(new)), key=_rank)
 
 
-def summary(old: Value | None, new: Value | None, lines_max: int = 1) -> str:
-    """A printable line for each of the first changes, such as `spec.replicas: 2 -> 3 (+1 more)`."""
+def summary(
+    old: Value | None, new: Value | None, lines_max: int = 1, known: list[FieldChange] | None = None
+) -> str:
+    """A printable line for each of the first changes, such as `spec.replicas: 2 -> 3 (+1 more)`.
+
+    `known` is the result of `changes`, if the caller has it.
+    """
     if new is None:
         return "deleted"
     if old is None:
@@ -59,7 +64,7 @@ def summary(old: Value | None, new: Value | None, lines_max: int = 1) -> str:
     if Format.BYTES in (old.format, new.format):
         same = old.content == new.content
         return "unchanged" if same else f"changed ({old.size} -> {new.size} bytes)"
-    found = changes(old, new)
+    found = known or changes(old, new)
     if not found:
         if old.digest == new.digest:
             return "unchanged"
@@ -83,7 +88,7 @@ def unified(old: Value | None, new: Value | None) -> list[str]:
     return list(hunks(_lines(old, before, known), _lines(new, _mark_hidden(before, after), known)))
 
 
-def manager(old: Value | None, new: Value | None) -> str:
+def manager(old: Value | None, new: Value | None, known: list[FieldChange] | None = None) -> str:
     """The field manager that made the change, or "" if the object does not tell.
 
     A write makes its manager the owner of the fields that it sets. The entry of a manager that
@@ -99,7 +104,7 @@ def manager(old: Value | None, new: Value | None) -> str:
     else:
         earlier = [_stamp(entry) for entry in _managed_fields(old)]
         stamped = [entry for entry in entries if _stamp(entry) not in earlier]
-        owning = (_owners(entries, new.content, change) for change in changes(old, new))
+        owning = (_owners(entries, new.content, change) for change in known or changes(old, new))
         owners = next(filter(None, owning), [])
         owners = [entry for entry in owners if entry in stamped] or owners or stamped
     names = {str(entry.get("manager", "")) for entry in owners}
@@ -119,10 +124,13 @@ def _content(value: Value | None) -> object:
 def _compare(path: Path, old: object, new: object) -> Iterator[FieldChange]:
     if isinstance(old, dict) and isinstance(new, dict):
         for name in {**new, **old}:
-            yield from _compare((*path, name), old.get(name, ABSENT), new.get(name, ABSENT))
+            before, after = old.get(name, ABSENT), new.get(name, ABSENT)
+            if before is not after and not _is_same(before, after):
+                yield from _compare((*path, name), before, after)
     elif isinstance(old, list) and isinstance(new, list):
         for index, before, after in _pair_items(old, new):
-            yield from _compare((*path, index), before, after)
+            if before is not after and not _is_same(before, after):
+                yield from _compare((*path, index), before, after)
     elif isinstance(old, Hidden) and isinstance(new, Hidden):
         if old.digest != new.digest:
             yield FieldChange(path, old, new)
@@ -130,11 +138,17 @@ def _compare(path: Path, old: object, new: object) -> Iterator[FieldChange]:
         yield FieldChange(path, old, new)
 
 
+def _is_same(old: object, new: object) -> bool:
+    """Certainly, and without a walk in Python. To `==`, True is 1, and hidden values are equal."""
+    return old == new and (text := repr(old)) == repr(new) and HIDDEN not in text
+
+
 def _pair_items(old: list[Any], new: list[Any]) -> Iterator[tuple[int, object, object]]:
     """Items that belong together, with their index in `new`, or in `old` if they were removed."""
     for key in _ITEM_KEYS:
-        before, after = _by_key(old, key), _by_key(new, key)
-        if len(before) != len(old) or len(after) != len(new):
+        if len(before := _by_key(old, key)) != len(old):
+            continue
+        if len(after := _by_key(new, key)) != len(new):
             continue
         if [name for name in before if name in after] != [name for name in after if name in before]:
             break  # reordered, which only a comparison by position shows
@@ -146,7 +160,8 @@ def _pair_items(old: list[Any], new: list[Any]) -> Iterator[tuple[int, object, o
 
 
 def _by_key(items: list[Any], key: str) -> dict[str, Any]:
-    return {name: item for item in items if isinstance(name := lookup(item, (key,)), str)}
+    maps = (item for item in items if isinstance(item, dict))
+    return {name: item for item in maps if isinstance(name := item.get(key), str)}
 
 
 def _rank(change: FieldChange) -> tuple[int, bool]:

@@ -1,6 +1,5 @@
 """A stored object as a manifest that `kubectl create` or `kubectl replace` accepts."""
 
-import copy
 import re
 from typing import Any, Final
 
@@ -22,13 +21,20 @@ class Refused(Exception):
     """An API server would refuse the object. The message follows its name, and says what to do."""
 
 
+def copied(content: Any) -> Any:  # noqa: ANN401 - JSON
+    """A deep copy. Unlike that of `copy.deepcopy`, it has no part in two places."""
+    if type(content) is dict:
+        return {name: each if type(each) is str else copied(each) for name, each in content.items()}
+    return list(map(copied, content)) if type(content) is list else content
+
+
 def essence(content: Manifest) -> Manifest:
     """A copy without the status, and without the metadata that Kubernetes maintains."""
     manifest = {name: each for name, each in content.items() if name != "status"}
     metadata = content.get("metadata", {})
     kept = ("name", "namespace", "labels", "annotations")
     manifest["metadata"] = {name: metadata[name] for name in kept if metadata.get(name)}
-    manifest = copy.deepcopy(manifest)
+    manifest = copied(manifest)
     remove(manifest, _ANNOTATIONS, *_COUNTERS)
     if manifest["apiVersion"] == "apiregistration.k8s.io/v1beta1":
         manifest["apiVersion"] = "apiregistration.k8s.io/v1"  # the same fields, and still served
@@ -88,6 +94,14 @@ def applied_metadata(content: Manifest) -> Manifest:
     if any(last or lookup(each, ("operation",)) == "Apply" for each in entries):
         metadata["managedFields"] = entries
     return metadata
+
+
+def without_idle_managers(content: Manifest) -> Manifest:
+    """Without managed fields that decide nothing here. They are most of an object's memory."""
+    if "metadata" not in content or applied_metadata(content) or not _was_scheduled(content):
+        return content
+    kept = {name: each for name, each in content["metadata"].items() if name != "managedFields"}
+    return {**content, "metadata": kept}
 
 
 def is_account_token(secret: Manifest) -> bool:

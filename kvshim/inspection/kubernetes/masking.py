@@ -9,6 +9,8 @@ from typing import Any, Final
 _COPYING_ANNOTATION: Final = re.compile(r"applied|original|token-secret", re.IGNORECASE)
 _COPY: Final = re.compile(r'"(data|stringData)"\s*:')
 
+HIDDEN: Final = "(hidden)"
+
 
 class Hidden(str):
     """Prints as `(hidden)`. Its digest lets a diff say that the value has changed."""
@@ -17,13 +19,16 @@ class Hidden(str):
 
 
 def hide(value: object) -> Hidden:
-    hidden = Hidden("(hidden)")
+    hidden = Hidden(HIDDEN)
     hidden.digest = hashlib.sha256(ascii(value).encode()).digest()
     return hidden
 
 
 def mask_secret(secret: dict[str, Any]) -> None:
-    """Replace a Secret's values, and the annotations that repeat them. Their names stay."""
+    """Replace a Secret's values, and the annotations that repeat them. Their names stay.
+
+    Only the top level is changed, since other values may share what is below it.
+    """
     for field in secret.keys() & {"data", "stringData"}:
         data = secret[field]
         if isinstance(data, dict):
@@ -33,6 +38,9 @@ def mask_secret(secret: dict[str, Any]) -> None:
     metadata = secret.get("metadata")
     annotations = metadata.get("annotations") if isinstance(metadata, dict) else None
     if isinstance(annotations, dict):
-        for name, value in annotations.items():
-            if _COPYING_ANNOTATION.search(name) or _COPY.search(str(value)):
-                annotations[name] = hide(value)
+        copies = {
+            name: hide(value)
+            for name, value in annotations.items()
+            if _COPYING_ANNOTATION.search(name) or _COPY.search(str(value))
+        }
+        secret["metadata"] = {**secret["metadata"], "annotations": annotations | copies}

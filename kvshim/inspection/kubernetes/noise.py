@@ -48,9 +48,11 @@ def without_noise(value: Value | None) -> Value | None:
 
 def is_noise(old: Value | None, new: Value | None) -> bool:
     """Whether two versions of an object certainly differ in nothing but noise and bookkeeping."""
-    if any(each is None or each.format is not Format.OBJECT or each.warning for each in (old, new)):
-        return False
-    return not changes(without_noise(old), without_noise(new))
+    return are_whole_objects(old, new) and not changes(without_noise(old), without_noise(new))
+
+
+def are_whole_objects(*values: Value | None) -> bool:
+    return all(each and each.format is Format.OBJECT and not each.warning for each in values)
 
 
 def differs_only_in_status(before: bytes | None, after: bytes | None) -> bool:

@@ -72,13 +72,22 @@ class Plan:
     notes: list[str] = field(default_factory=list)
     landmarks: dict[Name, str] = field(default_factory=dict)
     """The UIDs of lasting objects. A cluster that has any of them is the right one."""
+    definitions: dict[Name, Manifest] = field(default_factory=dict)
+    """The present definitions that were read for custom objects."""
+    _documents: dict[Name, str] = field(default_factory=dict, compare=False)
 
     @property
     def has_commands(self) -> bool:
         return bool(self.manifests or self.before or self.after)
 
+    def document(self, name: Name) -> str:
+        """A manifest as YAML. Call it only on a finished plan: each is rendered once."""
+        if name not in self._documents:
+            self._documents[name] = to_yaml(self.manifests[name])
+        return self._documents[name]
+
     def yaml(self, names: Iterable[Name] = ()) -> str:
-        return "---\n".join(to_yaml(self.manifests[name]) for name in names or self.manifests)
+        return "---\n".join(map(self.document, names or self.manifests))
 
     def listing(self) -> Iterator[str]:
         """Every object by name, with its reason."""

@@ -3,6 +3,9 @@
 Each message of the table gets a flat protobuf class in which nested messages are plain bytes. So
 only the types in use are ever built, and reading one path parses only the messages along it.
 
+The versions of an object, and the Pods of one owner, are mostly the same bytes. Their results share
+those parts, so nothing below the top level of a result may be changed.
+
 All functions raise one of `DAMAGE` for damaged input.
 """
 
@@ -27,6 +30,7 @@ DAMAGE: Final = (DecodeError, ValueError, RecursionError)
 _Proto = descriptor_pb2.FieldDescriptorProto
 _NUMBERS: Final = {"bool": _Proto.TYPE_BOOL, "int32": _Proto.TYPE_INT32, "int64": _Proto.TYPE_INT64}
 _EPOCH: Final = datetime(1970, 1, 1)
+_SHARED_BYTES_MAX: Final = 8192
 
 _Convert = Callable[[Any, list[str]], Any]
 """Turns what protobuf parsed into JSON, and adds what it does not know to the list."""
@@ -111,6 +115,14 @@ class _Message:
             )
         }
 
+    def convert_shared(self, data: bytes, unknown: list[str]) -> dict[str, Any]:
+        """As `convert`, but equal bytes may give the same dict."""
+        if len(data) > _SHARED_BYTES_MAX:
+            return self.convert(data, unknown)
+        content, found = _recently_converted(self, data)
+        unknown += found
+        return content
+
     def convert(self, data: bytes, unknown: list[str]) -> dict[str, Any]:
         parsed = self._parse(data)
         content: dict[str, Any] = {}
@@ -161,6 +173,12 @@ class _Message:
         return lookup(field.convert(value, []), rest)
 
 
+@lru_cache(maxsize=2048)
+def _recently_converted(message: _Message, data: bytes) -> tuple[dict[str, Any], list[str]]:
+    unknown: list[str] = []
+    return message.convert(data, unknown), unknown
+
+
 @lru_cache(maxsize=256)
 def _type_meta(data: bytes) -> tuple[str, str]:
     parsed = _flat("bytes", "bytes")(data)
@@ -194,7 +212,7 @@ def _types_within(rows: list[list[Any]]) -> set[str]:
 def _field(number: int, name: str, kind: str, omit_zero: str = "") -> _Field:
     shape, _, item = kind.rpartition(":")
     message = None if item in _FORMS else _message(item)
-    one = message.convert if message else _FORMS[item]
+    one = message.convert_shared if message else _FORMS[item]
     convert = _list_of(one) if shape == "list" else _map_of(one, item) if shape else one
     if shape == "map":
         message = None
@@ -269,7 +287,11 @@ def _int_or_string(data: bytes, _: list[str]) -> int | str:
 
 def _embedded_json(data: bytes, _: list[str]) -> object:
     raw = _flat("bytes")(data).f1
-    return parse_json(raw) if raw else None
+    parse = parse_json if len(raw) > _SHARED_BYTES_MAX else _recently_parsed
+    return parse(raw) if raw else None
+
+
+_recently_parsed: Final = lru_cache(maxsize=64)(parse_json)
 
 
 _FORMS: Final[dict[str, _Convert]] = {

@@ -5,7 +5,9 @@ import json
 import re
 import sys
 from dataclasses import replace
-from typing import Final
+from functools import lru_cache
+from itertools import repeat
+from typing import Any, Final, TypeGuard
 
 import yaml
 
@@ -18,6 +20,11 @@ _NOT_A_STRING: Final = re.compile(
     r"|y|n|yes|no|on|off|true|false|null|~|<<|[-+]?\.(inf|nan)|[-+.0-9][-+.0-9a-fxo_:tz ]*",
     re.IGNORECASE,
 )
+_PLAIN_START: Final = re.compile(r"[\w/$]|--?\w")
+_LINE_END: Final = re.compile(r"\n(?!\n)")
+"""Before a line that is not empty, and so gets indented."""
+_KEY_CHARACTERS: Final = 100
+"""Longer keys may need a line of their own."""
 
 
 class _Dumper(yaml.SafeDumper):
@@ -42,8 +49,64 @@ _Dumper.add_multi_representer(str, _represent_text)  # `Hidden`
 
 def to_yaml(content: object) -> str:
     """YAML with sorted keys, as kubectl prints it, from which kubectl reads the same JSON."""
+    if not _is_nested(content):
+        return _dump(content)
+    lines: list[str] = []
+    _add_block(content, "", "", lines)
+    return "".join(lines)
+
+
+def _dump(content: object) -> str:
     text = yaml.dump(content, Dumper=_Dumper, allow_unicode=True, width=sys.maxsize)
     return _escape_lines(text.removesuffix("...\n") if text.endswith("\n...\n") else text)
+
+
+def _is_nested(content: object) -> TypeGuard[dict[str, Any] | list[Any]]:
+    return bool(content) and isinstance(content, dict | list)
+
+
+def _add_block(block: dict[str, Any] | list[Any], start: str, indent: str, out: list[str]) -> None:
+    """What `_dump` would write, with `start` before its first line and `indent` before the others.
+
+    PyYAML looks at each character in Python, so it gets only the entries that are not obvious.
+    """
+    is_map = isinstance(block, dict)
+    for key, each in sorted(block.items()) if isinstance(block, dict) else zip(repeat(""), block):
+        head = _key(key) if is_map else "-"
+        if head and _is_nested(each):
+            inner = indent if is_map and isinstance(each, list) else f"{indent}  "
+            _add_block(each, f"{start}{head}\n{inner}" if is_map else f"{start}- ", inner, out)
+        else:
+            text = head and _obvious(each)
+            text = f"{head} {text}" if text else _dump({key: each} if is_map else [each])[:-1]
+            if "\n" in text:
+                text = _LINE_END.sub(f"\n{indent}", text)
+            out.append(f"{start}{text}\n")
+        start = indent
+
+
+@lru_cache(maxsize=1024)
+def _key(key: str) -> str:
+    """With its colon; empty if PyYAML must write the entry."""
+    text = _obvious(key) if 0 < len(key) < _KEY_CHARACTERS and "\n" not in key else ""
+    return text and f"{text}:"
+
+
+def _obvious(leaf: object) -> str:
+    """Empty unless the form is certain."""
+    if not isinstance(leaf, str):
+        return "" if isinstance(leaf, float) else json.dumps(leaf)
+    if not (leaf.isascii() and leaf.replace("\n", "").isprintable()):
+        return ""
+    if _NOT_A_STRING.fullmatch(leaf):
+        return f'"{leaf}"'
+    if "\n" in leaf:
+        if leaf[0] in " \n" or leaf.endswith(("\n\n", " ")) or " \n" in leaf:
+            return ""
+        head = "|" if leaf.endswith("\n") else "|-"
+        return _LINE_END.sub("\n  ", head + "\n" + leaf.removesuffix("\n"))
+    is_plain = not (leaf.endswith((":", " ")) or ": " in leaf or " #" in leaf)
+    return leaf if is_plain and _PLAIN_START.match(leaf) else ""
 
 
 def to_json(content: object, indent: int | None = 2) -> str:

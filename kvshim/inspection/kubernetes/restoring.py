@@ -3,7 +3,6 @@
 Call `create` or `revert` for each object in `steps.order`, and then `finish`.
 """
 
-import copy
 from dataclasses import replace
 
 from kvshim.inspection.kubernetes import constraints, volumes
@@ -92,7 +91,7 @@ def revert(plan: Plan, name: Name, old: Value, current: Value, cluster: KnownObj
     # The old status could make an operator repeat work.
     _add(plan, name, manifest | _status(version, current), old)
     plan.replaced.add(name)
-    after = copy.deepcopy(manifest)
+    after = dict(manifest)
     if name.resource == "secrets" or "Secret" in (before["kind"], after["kind"]):
         mask_secret(before)
         mask_secret(after)

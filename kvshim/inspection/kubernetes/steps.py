@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import groupby
+from itertools import chain, groupby
 from typing import Final
 
 from kvshim.inspection.kubernetes.definitions import DEFINITIONS
@@ -43,11 +43,11 @@ class Steps:
     folder: str
     files: dict[str, str] = field(default_factory=dict)
     """The texts to write into the folder, by name."""
-    parts: list[str] = field(default_factory=list)
+    parts: list[list[str]] = field(default_factory=list)
     """The manifests of each step."""
 
     def yaml(self) -> str:
-        return "---\n".join(self.parts)
+        return "---\n".join(chain.from_iterable(self.parts))
 
     def add_file(self, kind: str, text: str) -> str:
         name = f"{len(self.files) + 1}-{kind}"
@@ -83,16 +83,16 @@ def steps_of(plan: Plan, file: str | None) -> Steps:
 
 
 def _write(plan: Plan, verb: str, names: list[Name], steps: Steps, file: str | None) -> Command:
-    text, command = plan.yaml(names), ["kubectl", verb, "-f"]
+    documents, command = list(map(plan.document, names)), ["kubectl", verb, "-f"]
     if len(names) == len(plan.manifests):
         command.append(file or "FILE")
     elif file:
-        command.append(steps.add_file(f"{verb}.yaml", text))
+        command.append(steps.add_file(f"{verb}.yaml", plan.yaml(names)))
     else:
         title = f"# step {len(steps.parts) + 1}: {verb}"
-        text = "---\n".join(f"{title}\n{plan.yaml([name])}" for name in names)
+        documents = [f"{title}\n{each}" for each in documents]
         command = ["sed", "-n", f"/^{title}/,/^---$/p", "FILE", Join.PIPE, *command, "-"]
-    steps.parts.append(text)
+    steps.parts.append(documents)
     if verb != "create":
         return command
     manager = [f"--field-manager={plan.creator}"] if plan.creator else []

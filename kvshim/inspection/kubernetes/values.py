@@ -42,7 +42,7 @@ class Secrets(Enum):
 class Value:
     format: Format
     content: Any
-    """Always fit for `json.dumps`."""
+    """Always fit for `json.dumps`. Values share parts, so copy it before changing it."""
     size: int
     """Stored bytes."""
     warning: str = ""

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from kvshim.base.text import printable
 from kvshim.inspection.kubernetes.diff import manager, summary, unified
 from kvshim.inspection.kubernetes.paths import BadPath, format_path, parse_path
-from kvshim.inspection.kubernetes.render import as_text, to_json, to_yaml
+from kvshim.inspection.kubernetes.render import _dump, as_text, to_json, to_yaml
 from kvshim.inspection.kubernetes.values import Decoder, Format, Secrets
 from tests.inspection.kubernetes.stored import AWKWARD_TEXTS, as_json, as_protobuf, envelope, field
 from tests.support.messages import says, wording
@@ -199,3 +199,23 @@ def test_yaml_is_read_back_exactly_and_quotes_what_only_kubectl_would_convert():
     assert to_yaml(["y", "1e3", "0o17", "100m", "a\nb\n"]) == (
         '- "y"\n- "1e3"\n- "0o17"\n- 100m\n- |\n  a\n  b\n'
     )
+
+
+def test_yaml_is_what_pyyaml_writes_for_each_awkward_text_in_each_place():
+    for text in (*AWKWARD_TEXTS, "k" * 99, "k" * 130):
+        content = {"a": [text, [text], {text: text}], text: {"b": [{text: [{}, [], 1.5e30]}]}}
+        assert to_yaml(content) == _dump(content)
+
+
+YAML_TEXTS = st.text("ay1.-_/$ :#\n'\"é{|", max_size=6) | st.text(max_size=3)
+
+
+@given(
+    st.recursive(
+        YAML_TEXTS | st.integers() | st.booleans() | st.none(),
+        lambda inner: st.lists(inner) | st.dictionaries(YAML_TEXTS, inner),
+        max_leaves=12,
+    )
+)
+def test_yaml_is_what_pyyaml_writes(content):
+    assert to_yaml(content) == _dump(content)
