@@ -68,6 +68,14 @@ def _patient_rereads() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(autouse=True)
+def _no_progress_lines() -> Iterator[None]:
+    """The output of a command in this process does not depend on how busy the machine is."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("kvshim.cli.waiting.LINE_SECONDS", 3600.0)
+        yield
+
+
 @pytest.fixture(scope="session")
 def _own_procedures(tmp_path_factory: pytest.TempPathFactory) -> None:
     """A procedure in this process meets neither those of other workers nor this machine's."""

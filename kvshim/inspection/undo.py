@@ -112,6 +112,8 @@ class _Planner:
         self._decoder = inspector.decoder.showing_secrets()
         self._nearest = inspector.store or inspector.source
         self._newest = self._nearest.reach().newest.revision
+        self._absent: set[Name] = set()
+        """Objects of the past that `_current` need not look for."""
 
     def run(self, when: When) -> Undo:
         scope, event = self._scope, ""
@@ -150,18 +152,18 @@ class _Planner:
         """What may be selected, and what may depend on that and is no longer the same object."""
         scope, past = self._scope, {}
         ranges = self._ranges(source, moment)
-        surviving = {
-            each.key
+        created = {
+            each.key: each.create_revision
             for keys in (ranges if self._existing is Existing.LEAVE_OUT else ())
             for each in self._now().entries(keys)
-            if each.create_revision <= moment.revision
         }
         state = source.state(moment.revision)
         for entry in chain.from_iterable(map(state.entries, ranges)):
             name = parse_key(entry.key, self._prefix)
             if (entry.lease or name.resource in ("", "events")) and name not in scope.named:
                 continue
-            is_near, is_gone = scope.is_near(name), entry.key not in surviving
+            is_near = scope.is_near(name)
+            is_gone = entry.key not in created or created[entry.key] > moment.revision
             if (
                 (is_near and (is_gone or name.resource in _WITH_VOLUMES))
                 or (scope.release and (is_near or is_gone))
@@ -171,6 +173,8 @@ class _Planner:
                 if value.format is Format.OBJECT:
                     value = replace(value, content=without_idle_managers(value.content))
                 past[name] = value
+                if entry.key not in created:
+                    self._absent.add(name)
         return past
 
     def _ranges(self, source: Source, moment: Moment) -> list[Selection]:
@@ -411,4 +415,5 @@ class _Planner:
         return now is None or is_uninstalled(now.content)
 
     def _current(self, name: Name) -> Value | None:
-        return self._present(name) if self._existing is Existing.LEAVE_OUT else None
+        may_exist = self._existing is Existing.LEAVE_OUT and name not in self._absent
+        return self._present(name) if may_exist else None

@@ -26,7 +26,7 @@ from kvshim.inspection.source import NotKept, Selection
 from kvshim.inspection.store_source import StoreSource
 from kvshim.store.mvcc import txn
 from tests.backup.mock_s3 import URL, mock_s3
-from tests.inspection.support import SECONDS_MAX, files_in
+from tests.inspection.support import SECONDS_MAX, files_in, without_progress
 from tests.inspection.watched_cluster import WatchedSource, backed_up_cluster, history_of
 from tests.support.backups import BEGIN_MS, CLUSTER
 from tests.support.messages import says, wording
@@ -364,7 +364,7 @@ def test_signal_during_a_replay_removes_the_rebuilt_store(written, opened, tmp_p
     command = [sys.executable, "-c", STOPPED_IN_A_REPLAY, name]
     command += ["history", f"--from={tmp_path / 'place'}"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=SECONDS_MAX, check=False)
-    assert (done.returncode, done.stderr) == (STOPPED_CODE, "")
+    assert (done.returncode, without_progress(done.stderr)) == (STOPPED_CODE, "")
     assert "kvshim-" in done.stdout
     assert list((tmp_path / "tmp").iterdir()) == []
 

@@ -14,7 +14,15 @@ import pytest
 import yaml
 
 from tests.inspection.kubernetes.stored import as_json, as_protobuf
-from tests.inspection.support import deployment, files_in, k8s, pod, secret, write_store
+from tests.inspection.support import (
+    deployment,
+    files_in,
+    k8s,
+    pod,
+    secret,
+    without_progress,
+    write_store,
+)
 from tests.machine.facts.made_up import SERVER, MadeUpHost
 from tests.store.exchange.support import compact, export, open_store
 from tests.support.distributions import k3s_files
@@ -210,7 +218,10 @@ def test_a_full_disk_under_stdout_is_not_reported_as_a_bug():
     with Path("/dev/full").open("wb") as full:
         command = [KVSHIM, "show", "foo"]
         done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
-    assert (done.returncode, done.stderr) == (1, f"kvshim: {wording('command.disk_full')}\n")
+    assert (done.returncode, without_progress(done.stderr)) == (
+        1,
+        f"kvshim: {wording('command.disk_full')}\n",
+    )
 
 
 def test_raw_bytes_go_to_a_pipe_but_not_to_a_terminal(data_dir, kvshim, monkeypatch):

@@ -28,6 +28,7 @@ from kvshim.cli.backup_source import BackupSource, check_pin, cluster_option, ke
 from kvshim.cli.data import backup_list, backup_prune
 from kvshim.cli.output import outliving_reader, say
 from kvshim.cli.terminal import TERMINAL
+from kvshim.cli.waiting import working
 from kvshim.config.values import parse_duration
 from kvshim.machine.backups.backup_access import read_keys
 from kvshim.machine.backups.slow_destination import NODE_SECONDS_MAX, waiting_for_node
@@ -109,7 +110,7 @@ def _verify(
 def _now(pin: str | None, data_dir: Path) -> int:
     """Make a full backup on the local node, and verify it. Exits with 1 unless it is verified."""
     pin, node = check_pin(pin), node_at(data_dir_to_read(data_dir), NODE_SECONDS_MAX)
-    with waiting_for_node(TERMINAL):
+    with working("Making and verifying a full backup"), waiting_for_node(TERMINAL):
         done = node.call(BACKUP_NOW, BackupNowRequest(pin))
     say(f"Sent a full backup of revision {done.revision} to {done.url}.")
     if not done.verified:

@@ -7,7 +7,7 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -129,6 +129,7 @@ def run(
     if output is not None and output != _STDOUT:
         check_file(output, force=force)
         _remove_earlier_list(output)
+    context, draft = click.get_current_context(), None
     with where.open() as inspector:
         resource = _resource(inspector, where, resource, namespace)
         choice = ObjectChoice(
@@ -146,11 +147,20 @@ def run(
         elif resource in NEVER_IN_BULK:
             raise CommandUsageError(_one_by_one(resource))
         elif choice.is_given or takes_all:
-            found = _write(inspector, where, choice, limit, output)
+            with os_errors_as(KvshimError, f"cannot write {output}"):
+                folder = None if output == _STDOUT else output.parent
+                # Through a draft, since a compaction can make the search begin again.
+                draft = context.with_resource(tempfile.TemporaryFile(dir=folder))  # noqa: SIM115
+                found = consistently(partial(_search, inspector, where, choice, limit, draft))
+                draft.seek(0)
+                if output != _STDOUT and found.total.keys:
+                    _copy(draft, output)
         else:
             raise CommandUsageError(f"choose the {resource} to list with {_CHOICES}")
-        say(*found.table, file=sys.stdout if output is None else sys.stderr, styles={})
-        say_reach(where, inspector, found.reach, f"As of {found.reach.newest}", *found.notes)
+    while output == _STDOUT and draft and (lines := draft.readlines(1 << 16)):
+        say(*(line.decode().rstrip() for line in lines), styles={})
+    say(*found.table, file=sys.stdout if output is None else sys.stderr, styles={})
+    say_reach(where, inspector, found.reach, f"As of {found.reach.newest}", *found.notes)
     if not found.total.keys:
         raise KvshimError(f"no {resource} are chosen: check the options")
     say(*printed(_next_steps(where, choice, found.total, output)), file=sys.stderr)
@@ -237,24 +247,6 @@ def _search(
     time_of = NotedTimes(where.data_dir).time_of if where.data_dir else lambda _: None
     rows = groups.rows(Ages(state, inspector.decoder, time_of), limit)
     return _Found(reach, groups.total, table(list(rows)), notes)
-
-
-def _write(
-    inspector: Inspector, where: Where, choice: ObjectChoice, limit: int | None, output: Path
-) -> _Found:
-    """Through a draft, since a compaction can make the search begin again."""
-    with ExitStack() as stack:
-        with os_errors_as(KvshimError, f"cannot write {output}"):
-            folder = None if output == _STDOUT else output.parent
-            draft = stack.enter_context(tempfile.TemporaryFile(dir=folder))
-            found = consistently(partial(_search, inspector, where, choice, limit, draft))
-            draft.seek(0)
-            if output != _STDOUT and found.total.keys:
-                _copy(draft, output)
-        if output == _STDOUT:
-            while lines := draft.readlines(1 << 16):
-                say(*(line.decode().rstrip() for line in lines), styles={})
-    return found
 
 
 def _copy(draft: IO[bytes], output: Path) -> None:

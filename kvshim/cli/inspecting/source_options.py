@@ -14,7 +14,7 @@ import click
 from kvshim.backup.layout.times import format_time
 from kvshim.base.advice import finding_and_steps, with_steps
 from kvshim.base.errors import CommandUsageError, KvshimError
-from kvshim.base.progress import Progress, no_progress
+from kvshim.base.progress import Progress
 from kvshim.cli.admin_options import FilePath, data_dir_to_read, data_dir_unless
 from kvshim.cli.backup_source import (
     cluster_option,
@@ -25,6 +25,7 @@ from kvshim.cli.backup_source import (
 from kvshim.cli.output import say
 from kvshim.cli.terminal import TERMINAL
 from kvshim.cli.time_option import parse_time
+from kvshim.cli.waiting import working
 from kvshim.config.backup_url import BackupUrl
 from kvshim.inspection.inspector import Decoding, Inspector, Target
 from kvshim.inspection.kubernetes.encryption import BadEncryptionConfig, EncryptionConfig
@@ -82,11 +83,16 @@ class Where:
     def open(
         self, secrets: Secrets = Secrets.HIDE, progress: Progress | None = None
     ) -> Iterator[Inspector]:
-        """An inspector, by default with progress bars on a terminal. Raises `KvshimError`."""
+        """An inspector. Raises `KvshimError`.
+
+        Without `progress`, stderr shows that the block is `working`, so it must not print results.
+        """
         remove_leftovers()
         decoding = Decoding(_encryption(self.encryption_config), secrets, self.prefix)
         with ExitStack() as stack:
-            progress = progress or _progress(stack)
+            opening = stack.enter_context(ExitStack())
+            shown = opening.enter_context(working("Reading"))
+            progress = progress or shown
             use_service_credentials(self.data_dir)
             own_keys = service_key_files() if self.source or self.backups else ()
             key_files = self.key_files or own_keys
@@ -99,11 +105,13 @@ class Where:
                 elif is_dir(path) and store_in(path) is not None:
                     data_dir = path
                 else:
-                    store = _open_file(path, stack)
+                    store = _open_file(path, stack, shown)
             if data_dir is not None:
                 store = open_store(data_dir)
                 further = functools.partial(open_data_dir, data_dir, backups)
             inspector = stack.enter_context(closing(Inspector(store, further, decoding, progress)))
+            if progress is not shown:
+                opening.close()
             try:
                 yield inspector
             except KvshimError as error:
@@ -315,14 +323,6 @@ def _time_ms(option: str, text: str) -> int:
     return max(time_ms, 0)
 
 
-def _progress(stack: ExitStack) -> Progress:
-    if not sys.stderr.isatty():
-        return no_progress
-    from kvshim.cli.progress import PassingBars
-
-    return stack.enter_context(closing(PassingBars()))
-
-
 def _encryption(path: Path | None) -> EncryptionConfig | None:
     if path is None:
         with suppress(KvshimError, OSError):  # without it, only encrypted values are unreadable
@@ -359,7 +359,7 @@ def _is_importable(folder: Path) -> bool:
     return is_etcd or is_dqlite_directory(folder) or is_dbctl_backup(folder)
 
 
-def _open_file(path: Path, stack: ExitStack) -> StoreSource:
+def _open_file(path: Path, stack: ExitStack, progress: Progress) -> StoreSource:
     """A store's file is read in place. Anything else is imported into a temporary directory."""
     if is_store(path):
         return StoreSource(path, origin="the file", notes=file_notes(path))
@@ -373,7 +373,7 @@ def _open_file(path: Path, stack: ExitStack) -> StoreSource:
         bump_revision=0,
         skip_hash_check=path.parts[-2:] == ("snap", "db"),  # only a snapshot has a checksum
         accept_lost_entries=True,
-        progress=_progress(stack),
+        progress=progress,
     )
     report = import_files([path], data_dir, options)
     warnings = map(finding_and_steps, report.warnings)

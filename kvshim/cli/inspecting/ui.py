@@ -19,6 +19,7 @@ from kvshim.cli.inspecting.source_options import Where, show_secrets_option, sou
 from kvshim.cli.output import Style, say
 from kvshim.cli.signal_exit import exit_on_signals
 from kvshim.cli.status_text import details
+from kvshim.cli.waiting import working
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.inspection.kubernetes.values import Secrets
 from kvshim.inspection.ui.access import Access
@@ -81,10 +82,11 @@ def _serve(
 ) -> NoReturn:
     worker = Worker()
     with where.open(secrets, worker.progress) as inspector:
-        inspector.require_one_prefix()
+        with working("Reading"):  # a source that cannot be read fails before a link is printed
+            inspector.require_one_prefix()
+            origin = (inspector.store or inspector.source).reach().origin
         about = {
-            # A source that cannot be read fails here, before a link is printed.
-            "origin": (inspector.store or inspector.source).reach().origin,
+            "origin": origin,
             "location": printable(str(where.source or where.data_dir)),
             "host": printable(socket.gethostname()),
             "is_demo": is_demo,

@@ -83,6 +83,7 @@ def run(
     file = None if str(output) == "-" else output
     if file is not None:
         check_file(file, force=force)
+    prints_on_terminal = output is None and sys.stdout.isatty()  # a bar replaces sys.stdout
     with where.open(Secrets.SHOW) as inspector:
         inspector.require_one_prefix()
         existing = Existing.INCLUDE if include_existing else Existing.LEAVE_OUT
@@ -95,15 +96,17 @@ def run(
                 undo = plan_undo(inspector, scope, when, existing)
         except (BadName, CannotUndo) as error:
             raise type(error)(complete_advice(str(error), where.arguments(), file)) from None
-    plan = undo.plan
-    if plan.has_secrets and output is None and sys.stdout.isatty():
-        raise CommandUsageError(
-            "the manifests contain Secrets: pass -o FILE, or -o - to print them on this terminal"
-        )
-    steps = steps_of(plan, str(file) if file else None)
-    if plan.manifests and file is not None:
-        write_files(plan, steps, file, force=force)
-    elif plan.manifests:
+        plan = undo.plan
+        if plan.has_secrets and prints_on_terminal:
+            raise CommandUsageError(
+                "the manifests contain Secrets: pass -o FILE, or -o - to print them on this"
+                " terminal"
+            )
+        with inspector.progress("Writing manifests"):
+            steps = steps_of(plan, str(file) if file else None)
+            if plan.manifests and file is not None:
+                write_files(plan, steps, file, force=force)
+    if plan.manifests and file is None:
         say(*steps.yaml().removesuffix("\n").split("\n"), styles={})
     before = f", just before {undo.before}" if undo.before else ""
     say_reach(where, inspector, undo.reach, f"{undo.scope} as of {undo.moment}{before}")

@@ -43,6 +43,7 @@ def parse_path(text: str) -> Path:
     return tuple(steps)
 
 
+@lru_cache(maxsize=256)
 def format_path(path: Path) -> str:
     """The text that `parse_path` reads as these steps."""
     text = ""

@@ -40,7 +40,7 @@ from kvshim.limits import LimitHits
 from kvshim.logs import LogEvent, Logger
 from kvshim.metrics.calls import CallMetrics, MethodMetrics
 from kvshim.serving.gateway.calls import GatewayCall, GatewayStream
-from kvshim.serving.gateway.mapping import compact, parse, refuse_long_txn, to_json
+from kvshim.serving.gateway.mapping import compact, parse, refuse_long_txn, to_json, to_long_json
 from kvshim.serving.gateway.routes import method_at
 from kvshim.serving.gateway.values import NotJson, ValueReader
 from kvshim.serving.transport.codec import CLIENT_API_VERSION, decode, encode, kind_of, unknown_path
@@ -166,8 +166,7 @@ class Gateway:
                 reply = await self._limited(work, call, task)
                 data = await _whole(reply, self._response_bytes_max)
                 counts.message_sent(len(data))
-        text = await _converted(len(data), lambda: to_json(_decoded(method, data)))
-        body = text.encode()
+        body = await _as_json(method, data)
         length = ("Content-Length", str(len(body)))
         await exchange.begin(200, (JSON, OF_GRPC, length))
         await exchange.send(body)
@@ -296,10 +295,10 @@ class _LineSender:
         data = encode(reply)
         exchange = self._exchange
         self._counts.message_sent(len(data))
-        result = await _converted(len(data), lambda: to_json(_decoded(self._method, data)))
+        result = await _as_json(self._method, data)
         if not exchange.has_begun:
             await exchange.begin(200, (JSON, OF_GRPC))
-        await exchange.send(f'{{"result":{result}}}\n'.encode())
+        await exchange.send(b'{"result":%b}\n' % result)
 
 
 async def read_body(exchange: Exchange, bytes_max: int, seconds_max: float) -> bytes:
@@ -352,6 +351,14 @@ async def _converted[T](size: int, convert: Callable[[], T]) -> T:
         return convert() if size <= ON_LOOP_BYTES_MAX else await asyncio.to_thread(convert)
     except OSError as error:  # the first conversion loads its library
         raise OutOfResources(error) from error
+
+
+async def _as_json(method: Method, data: bytes) -> bytes:
+    def convert() -> bytes:
+        message = _decoded(method, data)
+        return to_long_json(message) if len(data) > ON_LOOP_BYTES_MAX else to_json(message).encode()
+
+    return await _converted(len(data), convert)
 
 
 def _decoded(method: Method, data: bytes) -> Message:

@@ -8,9 +8,10 @@ the last value. Runs on any thread.
 
 import base64
 import binascii
+import io
 import json
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
@@ -79,8 +80,32 @@ def to_json(message: Message) -> str:
     return compact(json_format.MessageToDict(message, preserving_proto_field_name=True))
 
 
-def compact(value: object) -> str:
-    return json.dumps(value, separators=(",", ":"), ensure_ascii=False)
+def to_long_json(message: Message) -> bytes:
+    """The same, encoded. No step holds the GIL for long, which would stop the event loop."""
+    text = io.BytesIO()
+    for piece in _pieces(json_format.MessageToDict(message, preserving_proto_field_name=True)):
+        text.write(piece.encode())
+    return text.getvalue()
+
+
+def _pieces(value: object) -> Iterator[str]:
+    """Empties the lists, since freeing a long one at once takes long too."""
+    if isinstance(value, list) and value:
+        for index, item in enumerate(value):
+            yield "," if index else "["
+            yield from _pieces(item)
+            value[index] = None
+        yield "]"
+    elif isinstance(value, dict) and not {dict, list}.isdisjoint(map(type, value.values())):
+        for index, (name, item) in enumerate(value.items()):
+            yield f"{',' if index else '{'}{compact(name)}:"
+            yield from _pieces(item)
+        yield "}"
+    else:
+        yield compact(value)
+
+
+compact = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 
 
 def _unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 
 from kvshim.base.errors import TooManyOps
 from kvshim.pb.etcd import rpc_pb2
-from kvshim.serving.gateway.mapping import parse, refuse_long_txn, to_json
+from kvshim.serving.gateway import mapping
+from kvshim.serving.gateway.mapping import parse, refuse_long_txn, to_json, to_long_json
 from kvshim.serving.gateway.values import NotJson, ValueReader
 
 RANGE = rpc_pb2.RangeRequest
@@ -115,3 +116,13 @@ def test_brackets_in_strings_are_not_operations(text):
     refuse_long_txn(data, 1)
     with pytest.raises(TooManyOps):
         refuse_long_txn(data, 0)
+
+
+def test_a_long_answer_is_the_same_json_and_is_encoded_in_short_steps(monkeypatch):
+    kvs = [{"key": b"%d" % n, "value": bytes(n), "version": n} for n in range(100)]
+    ranges = [{"response_range": {"header": {}, "kvs": kvs, "more": True}}, {}]
+    answer = rpc_pb2.TxnResponse(succeeded=True, responses=ranges)
+    expected, compact, steps = to_json(answer).encode(), mapping.compact, [""]
+    monkeypatch.setattr(mapping, "compact", lambda value: steps.append(compact(value)) or steps[-1])
+    assert to_long_json(answer) == expected
+    assert 0 < max(map(len, steps)) < 200
