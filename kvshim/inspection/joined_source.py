@@ -6,6 +6,7 @@ from contextlib import ExitStack
 from typing import Final
 
 from kvshim.base.errors import KvshimError
+from kvshim.cluster.operator.admin_socket import NotRunning
 from kvshim.inspection.backups_source import BackupsSource
 from kvshim.inspection.source import (
     AmbiguousTime,
@@ -120,6 +121,8 @@ class JoinedSource:
                 self._backups = self._open_backups()
             except KvshimError as error:
                 self._failure = f"Older changes are not available: {error}."
+                if isinstance(error, NotRunning):  # asking again costs nothing
+                    return old
             else:
                 if self._replaced is not None:
                     self._replaced.close()

@@ -1,6 +1,6 @@
 """Opens the source for a data directory, or for backups."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
@@ -37,6 +37,8 @@ class BackupOptions:
     progress: Progress = no_progress
     url: str = ""
     """A node's backup destination; empty to ask the node."""
+    on_opened: Callable[[str, Sequence[Path]], None] | None = None
+    """Learns the destination and the key files once a node's backups could be opened."""
 
 
 def open_store(data_dir: Path) -> StoreSource:
@@ -79,7 +81,10 @@ def _open_own_backups(data_dir: Path, backups: BackupOptions) -> BackupsSource:
         if key_file and (not key_files or exists(Path(key_file))):
             key_files.append(Path(key_file))
     cluster = backups.cluster or _cluster_in(data_dir)
-    return BackupsSource(url, keys_in(key_files), cluster, backups.progress)
+    source = BackupsSource(url, keys_in(key_files), cluster, backups.progress)
+    if backups.on_opened is not None:
+        backups.on_opened(url, key_files)
+    return source
 
 
 def _backup_settings(data_dir: Path) -> tuple[str, str]:
@@ -91,10 +96,10 @@ def _backup_settings(data_dir: Path) -> tuple[str, str]:
         )
     try:
         node = AdminClient(data_dir / SOCKET_NAME, _CALL_SECONDS_MAX).call(BACKUP_SETTINGS, Empty())
-    except NoAnswer:
+    except NoAnswer as error:
         if is_service_data_dir(data_dir) and (url := service_setting("backup-to")):
             return url, service_setting("backup-key-file")
-        raise KvshimError(
+        raise type(error)(
             "only a running node can name its backup destination; if it has one, pass it in"
             " --backups"
         ) from None

@@ -81,7 +81,10 @@ class Where:
 
     @contextmanager
     def open(
-        self, secrets: Secrets = Secrets.HIDE, progress: Progress | None = None
+        self,
+        secrets: Secrets = Secrets.HIDE,
+        progress: Progress | None = None,
+        on_backups: Callable[[str, Sequence[Path]], None] | None = None,
     ) -> Iterator[Inspector]:
         """An inspector. Raises `KvshimError`.
 
@@ -96,7 +99,7 @@ class Where:
             use_service_credentials(self.data_dir)
             own_keys = service_key_files() if self.source or self.backups else ()
             key_files = self.key_files or own_keys
-            backups = BackupOptions(key_files, self.cluster, progress, self.backups)
+            backups = BackupOptions(key_files, self.cluster, progress, self.backups, on_backups)
             data_dir, store, further = self.data_dir, None, None
             if self.source is not None:
                 path = _stored_at(self.source)

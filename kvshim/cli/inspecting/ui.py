@@ -5,12 +5,15 @@ import os
 import socket
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import NoReturn
 
 import click
 
-from kvshim.admin.status import NodeStatus
+from kvshim.admin.status import Cause, NodeStatus
+from kvshim.base.advice import STEP_PREFIX
 from kvshim.base.errors import CommandUsageError
 from kvshim.base.json_values import JsonObject, to_json
 from kvshim.base.text import printable, shell
@@ -19,6 +22,7 @@ from kvshim.cli.inspecting.source_options import Where, show_secrets_option, sou
 from kvshim.cli.output import Style, say
 from kvshim.cli.signal_exit import exit_on_signals
 from kvshim.cli.status_text import details
+from kvshim.cli.sudo import with_sudo
 from kvshim.cli.waiting import working
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.inspection.kubernetes.values import Secrets
@@ -80,8 +84,14 @@ def _demo(*, port: int, secrets: Secrets) -> NoReturn:
 def _serve(
     port: int, where: Where, secrets: Secrets, ask_status: _Status | None, *, is_demo: bool
 ) -> NoReturn:
-    worker = Worker()
-    with where.open(secrets, worker.progress) as inspector:
+    worker, arguments = Worker(), where.arguments()
+
+    def name_backups(url: str, key_files: Sequence[Path]) -> None:
+        """A command may be pasted when no node runs that could name them."""
+        if where.source is None:
+            arguments[:] = replace(where, backups=url, key_files=key_files).arguments()
+
+    with where.open(secrets, worker.progress, name_backups) as inspector:
         with working("Reading"):  # a source that cannot be read fails before a link is printed
             inspector.require_one_prefix()
             origin = (inspector.store or inspector.source).reach().origin
@@ -93,7 +103,8 @@ def _serve(
             "shows_secrets": secrets is Secrets.SHOW,
         }
         questions = Questions(inspector, worker.require_wanted)
-        one_object = OneObject(inspector, where.arguments())
+        program = "sudo kvshim" if "SUDO_USER" in os.environ else "kvshim"
+        one_object = OneObject(inspector, arguments, program)
         access = Access(lambda token: _say_next_link(bound, token))
         site = UiSite(
             access,
@@ -126,7 +137,18 @@ def _health(ask_status: _Status | None) -> JsonObject:
         return {"status": None, "error": printable(str(error))}
     if status is None:
         return {"status": None, "error": None}
-    return {"status": to_json(status), "details": list(map(printable, details(status)))}
+    shown = to_json(status) | {"causes": list(map(_cause_json, status.health.causes))}
+    return {"status": shown, "details": list(map(printable, details(status)))}
+
+
+def _cause_json(cause: Cause) -> JsonObject:
+    """With sudo before its commands, as `say` would print them."""
+
+    def shown(step: str) -> str:
+        return with_sudo(STEP_PREFIX + step).removeprefix(STEP_PREFIX)
+
+    steps = {"steps": list(map(shown, cause.steps))} if cause.steps else {}
+    return to_json(cause) | {"advice": shown(cause.advice), **steps}
 
 
 def _welcome(about: JsonObject, port: int, token: str) -> Iterator[str]:

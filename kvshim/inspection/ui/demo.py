@@ -201,7 +201,8 @@ class _Story:
 
     def _delete_namespace(self, namespace: str) -> None:
         own = Name("namespaces", "", namespace)
-        self._set(own, "kubectl", ("metadata", "deletionTimestamp"), self._now())
+        self._objects[own]["metadata"]["deletionTimestamp"] = self._now()
+        self._store(own)  # a deletion leaves no field manager
         self._wait(5)
         for name in [each for each in self._objects if each.namespace == namespace]:
             self._delete(name)
@@ -236,7 +237,10 @@ class _Story:
         content = self._objects[name]
         entry = {"manager": manager, "operation": "Update", "time": self._now()}
         content["metadata"]["managedFields"] = [entry]
-        self.writes.append((self._second, make_key(name), json.dumps(content).encode()))
+        self._store(name)
+
+    def _store(self, name: Name) -> None:
+        self.writes.append((self._second, make_key(name), json.dumps(self._objects[name]).encode()))
 
     def _delete(self, name: Name) -> None:
         del self._objects[name]

@@ -1,6 +1,7 @@
 """Answers the page's question about one object: its text, a change, and how to undo that."""
 
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
 from kvshim.base.json_values import JsonObject
@@ -22,9 +23,15 @@ CHARACTERS_MAX: Final = 500_000
 
 
 class OneObject:
-    """`source_arguments` make another command read what this inspector reads. Worker's thread."""
+    """`source_arguments` make another command read what this inspector reads. Worker's thread.
 
-    def __init__(self, inspector: Inspector, source_arguments: Sequence[str]) -> None:
+    They may change, since the backups are opened late. `program` is what begins a command.
+    """
+
+    def __init__(
+        self, inspector: Inspector, source_arguments: Sequence[str], program: str = "kvshim"
+    ) -> None:
+        self._program = program
         self._inspector = inspector
         self._source_arguments = source_arguments
 
@@ -92,18 +99,19 @@ class OneObject:
 
     def _undo(self, name: Name, edit: Edit, asked: Parameters) -> JsonObject:
         offer, undo, store = Offer(), None, self._inspector.store
+        file = Path(f"undo-{edit.change.revision}.yaml")  # an undo overwrites no earlier one
         if may_have_undo(self._inspector, edit):
             if asked.flag("quick") and not (store and store.reach().has(edit.change.revision - 1)):
                 return {"undo": None, "obstacles": [], "is_deferred": True}
             offer = offer_undo(self._inspector, edit)
         if offer.arguments:
-            command = self._command(["kvshim", "undo", *offer.arguments, "-o", "undo.yaml"])
+            command = self._command(["undo", *offer.arguments, "-o", str(file)])
             undo = {"kind": offer.kind, "command": command, "manifests": offer.manifests}
         elif not name.resource and edit.before is not None:
             show = self._show(name, edit.change.key, edit.change.revision - 1, "--raw")
             undo = {"kind": "raw", "command": f"{show} > value.bin"} if show else None
-        source = self._source_arguments
-        obstacles = [complete_advice(label(each), source, None) for each in offer.obstacles]
+        advised = (complete_advice(label(e), self._source_arguments, file) for e in offer.obstacles)
+        obstacles = [each.replace("`kvshim ", f"`{self._program} ") for each in advised]
         return {"undo": undo, "obstacles": obstacles, "is_deferred": False}
 
     def _show(self, name: Name, key: bytes, revision: int, *options: str) -> str | None:
@@ -111,10 +119,10 @@ class OneObject:
         if b"\0" in key or key.startswith(b"-"):
             return None
         text = str(name) if name.resource else key.decode(errors="surrogateescape")
-        return self._command(["kvshim", "show", text, "--revision", str(revision), *options])
+        return self._command(["show", text, "--revision", str(revision), *options])
 
     def _command(self, arguments: Sequence[str]) -> str:
-        return shell(*arguments, *self._source_arguments)
+        return f"{self._program} {shell(*arguments, *self._source_arguments)}"
 
 
 def _clipped(lines: Sequence[str]) -> JsonObject:

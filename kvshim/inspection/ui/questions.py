@@ -1,5 +1,6 @@
 """Answers the page's questions about many keys: sizes, activity and changes. Worker's thread."""
 
+import re
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -20,6 +21,10 @@ from kvshim.inspection.usage import By, Order, Usage, UsageQuery, usage
 USAGE_ROWS: Final = 200
 CHANGES_MAX: Final = 800
 _BUCKETS: Final = 120
+_NAMESPACE_OPTION: Final = re.compile(
+    r"(?<!\S)(?:(?:-n|--namespace)[\s=]+(\S+)|(?:-a|--all-namespaces)(?!\S))"
+)
+"""As kubectl takes it, in lower case."""
 
 
 class _Word(NamedTuple):
@@ -29,7 +34,9 @@ class _Word(NamedTuple):
     resource: str = ""
     rest: str = ""
 
-    def matches(self, name: Name) -> bool:
+    def matches(self, name: Name, key: bytes) -> bool:
+        if self.text.startswith("/") and key.decode(errors="replace").lower().startswith(self.text):
+            return True
         if self.resource and name.resource == self.resource:
             return self.rest in f"{name.namespace}/{name.name}".lower()
         return self.text in str(name).lower()
@@ -44,7 +51,10 @@ class Questions:
 
     def usage(self, asked: Parameters) -> JsonObject:
         by = asked.choice("by", By.RESOURCE)
-        query = UsageQuery(self._target(asked), by, Order.SIZE, USAGE_ROWS, asked.when())
+        when = asked.when()
+        query = UsageQuery(
+            self._target(asked), by, Order.SIZE, USAGE_ROWS, when, self._since(asked, when)
+        )
         report = usage(self._inspector, query)
         written = report.rows
         if sum(each.writes for each in written) < report.total.writes:
@@ -85,18 +95,20 @@ class Questions:
         return consistently(lambda: ChangeList(self._inspector, query, folds=folds).read(limit))
 
     def _history_query(self, asked: Parameters) -> HistoryQuery:
-        """`span` is in seconds before the newest change. Without it, or times, it is everything."""
-        since = When(revision=1)
-        newest_ms = self._inspector.locate(NOT_GIVEN)[2].time_ms
-        if (span := asked.number("span")) is not None and newest_ms is not None:
-            since = When(time_ms=max(newest_ms - span * 1000, 0), is_default=True)
         return HistoryQuery(
             self._target(asked),
-            since,
+            self._since(asked, NOT_GIVEN),
             only_deletions=asked.flag("deleted"),
             with_routine=asked.flag("routine"),
             without_status=asked.flag("quiet"),
         )
+
+    def _since(self, asked: Parameters, end: When) -> When:
+        """After the revision `after`, or `span` seconds before `end`. By default, everything."""
+        after, span = asked.number("after"), asked.number("span")
+        if after or not span or (end_ms := self._inspector.locate(end)[2].time_ms) is None:
+            return When(revision=after or 1)
+        return When(time_ms=max(end_ms - span * 1000, 0), is_default=True)
 
     def _target(self, asked: Parameters) -> Target:
         """One key; or a namespace, a resource or folder, and words that all occur in the name."""
@@ -104,7 +116,10 @@ class Questions:
         if key := asked.key():
             return Target(parse_key(key, prefix), Selection.of_key(key), key)
         resource, namespace = asked.text("resource"), asked.text("namespace")
-        words = [self._word(each) for each in asked.text("q").lower().split()]
+        search = asked.text("q").lower()
+        if option := _NAMESPACE_OPTION.search(search):
+            namespace, search = option[1] or namespace, _NAMESPACE_OPTION.sub("", search)
+        words = [self._word(each) for each in search.split()]
         within = inspector.select("", namespace).selection
         keys, is_folder = within.keys, resource.endswith("/")
         if is_folder:
@@ -119,7 +134,8 @@ class Questions:
             if not words and not is_folder:
                 return True
             name = parse_key(key, prefix)
-            return not (is_folder and name.resource) and all(word.matches(name) for word in words)
+            is_outside = is_folder and name.resource
+            return not is_outside and all(word.matches(name, key) for word in words)
 
         named = resource or max((word.resource for word in words), default="")
         return Target(Name(named, namespace, ""), Selection(keys, accepts))

@@ -8,7 +8,12 @@ from kvshim.inspection.history import is_status_update
 from kvshim.inspection.inspector import Inspector, Target
 from kvshim.inspection.kubernetes.helm import is_uninstalled, record_status, recorded_in, release_of
 from kvshim.inspection.kubernetes.keys import Name, make_key, parse_key
-from kvshim.inspection.kubernetes.lifecycle import dependence_on, left_to_controller, uid_of
+from kvshim.inspection.kubernetes.lifecycle import (
+    dependence_on,
+    is_leaving,
+    left_to_controller,
+    uid_of,
+)
 from kvshim.inspection.kubernetes.noise import ALLOCATIONS, ROUTINE_RESOURCES
 from kvshim.inspection.kubernetes.values import Value
 from kvshim.inspection.periods import When
@@ -56,6 +61,9 @@ def offer_undo(inspector: Inspector, edit: Edit) -> Offer:
         return Offer(obstacles=(f"{title} leaves it out: {plan.left_out[name]}",))
     if not plan.has_commands or (kind in ("revert", "replace") and name not in plan.manifests):
         return Offer(obstacles=(f"{title} would not change it", *plan.warnings))
+    if kind == "recreate" and edit.after:
+        is_removal = is_leaving(inspector.decoder.decode(key, edit.after).content)
+        kind = kind if is_removal else "older"
     return Offer(kind, tuple(words), len(plan.manifests))
 
 

@@ -3,8 +3,17 @@
 import shutil
 from contextlib import contextmanager
 
+import pytest
+
 CHROMIUM = shutil.which("chromium")
 WAIT_MS = 60_000
+ROWS = "#changes .change"
+
+IN_BROWSER = [
+    pytest.mark.nightly(part="users"),
+    pytest.mark.skipif(CHROMIUM is None, reason="needs chromium"),
+    pytest.mark.timeout(300),
+]
 
 
 @contextmanager

@@ -109,10 +109,10 @@ class Ui(Server):
 
 
 @contextmanager
-def running_ui(directory, *arguments, environment=None):
+def running_ui(directory, *arguments, environment=None, program=(KVSHIM,)):
     """At the end it must stop with code 0, and without a traceback."""
     ui = Ui(directory / "ui.log")
-    ui.spawn([KVSHIM, "ui", *map(str, arguments)], environment)
+    ui.spawn([*program, "ui", *map(str, arguments)], environment)
     try:
         ui.wait_started(lambda: "Ctrl-C" in ui.log.read_text(), SECONDS_MAX)
         yield ui

@@ -4,18 +4,21 @@ import base64
 import json
 import shlex
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 import yaml
 
+from kvshim.admin.status_codes import StatusCode
 from kvshim.base.text import printable
+from kvshim.cli.inspecting.ui import _health
 from kvshim.cli.main import main
 from kvshim.inspection.activity import activity
 from kvshim.inspection.history import HistoryQuery
 from kvshim.inspection.inspector import Inspector
 from kvshim.inspection.periods import When
 from kvshim.inspection.store_source import StoreSource
-from kvshim.inspection.ui import questions
+from kvshim.inspection.ui import demo, questions
 from kvshim.inspection.ui.one_object import LINES_MAX, OneObject
 from kvshim.inspection.ui.parameters import Parameters
 from tests.inspection.kubernetes.stored import as_protobuf
@@ -40,7 +43,7 @@ def names(rows):
 
 
 def run_as_pasted(command, capsys):
-    program, *arguments = shlex.split(command)
+    program, *arguments = shlex.split(command.removeprefix("sudo "))
     assert program == "kvshim"
     assert main(arguments) == 0, capsys.readouterr().err
     return capsys.readouterr().out
@@ -109,8 +112,9 @@ def test_a_change_has_its_diff_and_an_undo_command_that_works(ui, tmp_path, monk
     assert "+      - image: web:2" in found["change"]["diff"]["lines"]
 
     monkeypatch.chdir(tmp_path)
+    assert found["undo"]["command"].startswith("sudo kvshim ")  # as the page was started
     run_as_pasted(found["undo"]["command"], capsys)
-    assert "image: web:1" in (tmp_path / "undo.yaml").read_text()
+    assert "image: web:1" in (tmp_path / "undo-4.yaml").read_text()
     assert "image: web:2" in run_as_pasted(found["value"]["command"], capsys)
     assert ui.get("object", key=WEB, change=3)["undo"] is None  # its creation
 
@@ -139,7 +143,7 @@ def test_undo_returns_to_before_a_deletion_began_and_skips_the_status(tmp_path):
             return OneObject(inspector, []).answer(asked)["undo"]
 
         assert undo(kept, 4) is None
-        assert undo(kept, 7)["command"] == "kvshim undo pods/kept/a -o undo.yaml"
+        assert undo(kept, 7)["command"] == "kvshim undo pods/kept/a -o undo-7.yaml"
         assert undo(lost, 9) is None  # its namespace is in no version
 
 
@@ -164,7 +168,7 @@ def test_undo_brings_back_an_object_that_was_deleted_before_its_namespace(
         def brought_back(key, revision):
             undo = answer(Parameters({"key": key.decode(), "change": str(revision)}))["undo"]
             run_as_pasted(undo["command"], capsys)
-            manifests = yaml.safe_load_all((tmp_path / "undo.yaml").read_text())
+            manifests = yaml.safe_load_all((tmp_path / f"undo-{revision}.yaml").read_text())
             return undo["kind"], [each["kind"] for each in manifests]
 
         assert brought_back(WEB, 5) == ("earlier", ["Namespace", "Secret", "Deployment"])
@@ -288,6 +292,16 @@ def test_the_demo_has_times_and_a_namespace_to_bring_back(tmp_path, monkeypatch,
 
         found = ui.get("object", key=deletion["key"], change=deletion["revision"])
         run_as_pasted(found["undo"]["command"], capsys)
-        kinds = {each["kind"] for each in yaml.safe_load_all((tmp_path / "undo.yaml").read_text())}
+        (file,) = tmp_path.glob("undo-*.yaml")
+        kinds = {each["kind"] for each in yaml.safe_load_all(file.read_text())}
         assert kinds >= {"Namespace", "Deployment", "Secret"}
     assert list(scratch.iterdir()) == []
+
+
+def test_under_sudo_the_advice_on_health_has_sudo(monkeypatch):
+    monkeypatch.setenv("SUDO_USER", "operator")
+    status, advice = demo._status(0, 1, 1), "restart it with `systemctl restart kvshim`"
+    cause = StatusCode.QUOTA_NEAR.cause("it is nearly full", advice)
+    ailing = replace(status, health=replace(status.health, causes=(cause,)))
+    (shown,) = _health(lambda: ailing)["status"]["causes"]
+    assert "`sudo systemctl restart kvshim`" in shown["advice"]

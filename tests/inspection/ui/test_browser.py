@@ -16,7 +16,7 @@ import yaml
 from kvshim.backup.destination.folder import Folder
 from kvshim.cli.time_option import parse_time
 from tests.inspection.support import deployment, write_store
-from tests.inspection.ui.browser import CHROMIUM, chromium, new_page, settle, sign_in
+from tests.inspection.ui.browser import IN_BROWSER, ROWS, new_page, settle, sign_in
 from tests.inspection.ui.incidents import config, removed_namespace
 from tests.inspection.ui.support import (
     MARKUP,
@@ -33,42 +33,7 @@ from tests.support.grpc_client import EtcdClient
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 
-pytestmark = [
-    pytest.mark.nightly(part="users"),
-    pytest.mark.skipif(CHROMIUM is None, reason="needs chromium"),
-    pytest.mark.timeout(300),
-]
-
-ROWS = "#changes .change"
-
-
-@pytest.fixture(scope="module")
-def expect():
-    return pytest.importorskip("playwright.sync_api", reason="needs playwright").expect
-
-
-@pytest.fixture(scope="module")
-def browser(expect):
-    with chromium() as running:
-        yield running
-
-
-@pytest.fixture
-def page(browser):
-    """The test fails for a script's error, a breach of the policy, or a request to another host."""
-    page, problems = new_page(browser, permissions=["clipboard-read", "clipboard-write"]), []
-    page.on("pageerror", lambda error: problems.append(str(error)))
-    page.on("console", lambda line: "Failed to load" in line.text or problems.append(line.text))
-    page.on("request", lambda it: it.url.startswith("http://127.0.0.1:") or problems.append(it.url))
-    yield page
-    page.context.close()
-    assert problems == []
-
-
-@pytest.fixture(scope="module")
-def demo(tmp_path_factory):
-    with running_ui(tmp_path_factory.mktemp("demo"), "--demo") as running:
-        yield running
+pytestmark = IN_BROWSER
 
 
 def test_a_link_signs_in_one_browser_for_all_its_tabs(browser, page, demo, expect):
@@ -132,7 +97,7 @@ def test_the_keyboard_finds_a_deleted_namespace_and_copies_its_undo(page, demo, 
 
     expect(page.locator("#copy-undo")).to_have_text("Copied")
     copied = page.evaluate("navigator.clipboard.readText()")
-    assert copied.startswith("kvshim undo namespaces/staging -o undo.yaml --data-dir ")
+    assert re.match(r"kvshim undo namespaces/staging -o undo-\d+\.yaml --data-dir ", copied)
     page.keyboard.press("Escape")
     expect(page.locator("#panel")).to_be_hidden()
     expect(page.locator(ROWS)).to_be_focused()
@@ -144,7 +109,8 @@ def test_the_slider_shows_the_changes_and_contents_of_an_earlier_moment(page, de
     expect(page.locator(ROWS).first).to_contain_text("deleted")
 
     slider = page.locator("#slider")
-    slider.click()  # in the middle: an hour ago
+    middle = slider.bounding_box()["width"] * 59.5 / 120  # an hour ago
+    slider.click(position={"x": middle, "y": 30})
     page.keyboard.press("ArrowLeft")
     expect(page.locator(ROWS).last).to_contain_text("web:1.4.2")
     expect(page.locator(f"{ROWS}:has-text('namespaces/')")).to_have_count(0)
@@ -358,5 +324,5 @@ def test_a_namespace_that_was_deleted_and_compacted_is_found_in_the_backups(page
             _, *arguments = shlex.split(page.text_content(".undo code"))
 
         subprocess.run([KVSHIM, *arguments], cwd=tmp_path, check=True)
-    manifests = yaml.safe_load_all((tmp_path / "undo.yaml").read_text())
+    manifests = yaml.safe_load_all((tmp_path / "undo-5.yaml").read_text())
     assert [each["kind"] for each in manifests] == ["Namespace", "Deployment"]

@@ -39,7 +39,7 @@ def follow(tmp_path, monkeypatch, capsys):
                 assert page.undo(Parameters(asked))["obstacles"]
                 return None
         assert main(shlex.split(undo["command"])[1:]) == 0, capsys.readouterr().err
-        manifests = yaml.safe_load_all((tmp_path / "undo.yaml").read_text())
+        manifests = yaml.safe_load_all((tmp_path / f"undo-{asked['change']}.yaml").read_text())
         return {each["metadata"]["name"]: each for each in manifests}
 
     return run

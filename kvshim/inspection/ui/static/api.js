@@ -38,6 +38,9 @@ export async function signIn() {
 export const get = (name, query = "", signal = null) =>
   request(query ? `${name}?${query}` : name, stored.get("session"), { signal });
 
+export const queryOf = (parameters) =>
+  String(new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)));
+
 async function request(path, token, options) {
   let response, body;
   try {
@@ -64,7 +67,7 @@ export class Part {
 
   /** Asks again only if the parameters differ from the last ones. */
   async show(parameters) {
-    const query = String(new URLSearchParams(Object.entries(parameters).filter(([, v]) => v)));
+    const query = queryOf(parameters);
     if (query === this.#query) {
       if (this.answer) this.draw(this.answer);
       return;

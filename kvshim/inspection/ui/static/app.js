@@ -1,7 +1,7 @@
 // Signs in, draws the page whenever the URL changes, and handles the keyboard.
 
 import { Part, signIn, stored } from "./api.js";
-import { openNeighbour, showChanges } from "./changes.js";
+import { lookForNewChanges, openNeighbour, showChanges } from "./changes.js";
 import { byId, fill, h, sentence } from "./dom.js";
 import { ZONE } from "./format.js";
 import { showHealth } from "./health.js";
@@ -45,6 +45,7 @@ function refresh() {
 
 async function watchHealth() {
   if (!document.hidden || !byId("health").firstChild) await showHealth(about);
+  if (!document.hidden) lookForNewChanges();
   setTimeout(watchHealth, HEALTH_MS);
 }
 
@@ -99,7 +100,7 @@ function start() {
     !about.shows_secrets && "The values of Secrets are hidden.");
   byId("panel").prepend(link(".close", CLOSED, { "aria-label": "Close", title: "Close (Esc)" }, "×"));
   byId("page").hidden = false;
-  byId("refresh").addEventListener("click", refresh);
+  for (const id of ["refresh", "new-changes"]) byId(id).addEventListener("click", refresh);
   search.addEventListener("input", onTyping);
   addEventListener("keydown", onKey);
   onRoute(render);

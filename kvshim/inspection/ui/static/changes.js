@@ -1,6 +1,6 @@
 // The list of changes, newest first, up to the slider's moment.
 
-import { Part } from "./api.js";
+import { get, Part, queryOf } from "./api.js";
 import { byId, fill, h, notice } from "./dom.js";
 import { clock, count, day, moment, plural, time, utc, zone } from "./format.js";
 import { go, link, NEWEST, route, when } from "./route.js";
@@ -13,6 +13,8 @@ const ROWS_MAX = 800; // the server's limit
 const part = new Part(byId("changes"), "changes", draw);
 let limit = ROWS;
 let listed = "";
+let drawn = null;
+let checked = 0; // up to this revision, the list lacks nothing
 
 /** The chosen period, or a longer one if the slider's time is before it, as in an old link. */
 export function spanOf({ span, at, revision }) {
@@ -34,6 +36,17 @@ export function showChanges(now) {
   listed = JSON.stringify(parameters);
   drawOptions(now);
   return part.show({ ...parameters, limit });
+}
+
+/** Offers a refresh if the list lacks newer changes. Its rows never move by themselves. */
+export async function lookForNewChanges() {
+  const [now, shown] = [route(), part.answer];
+  if (!shown || now.at || now.revision || Part.isWaiting() || !byId("new-changes").hidden) return;
+  const query = queryOf({ ...whichChanges(now), after: checked, limit: ROWS });
+  const found = await get("changes", query).catch(() => null);
+  if (!found || part.answer !== shown) return;
+  checked = found.window.through.revision;
+  byId("new-changes").hidden = !found.changes.length;
 }
 
 /** Opens the change that is this many rows below the open one. */
@@ -85,6 +98,10 @@ function draw({ changes, unread, omitted_routine: routine, omitted_status: statu
   const omitted = [status && plural(status, "status update"), routine && "Events and Leases"]
     .filter(Boolean).join(", ");
   const now = route();
+  if (part.answer !== drawn) {
+    [drawn, checked] = [part.answer, period.through.revision];
+    byId("new-changes").hidden = true;
+  }
   const gaps = [...period.gaps];
   const rows = changes.map((change) => {
     const passed = [];

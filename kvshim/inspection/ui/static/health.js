@@ -39,7 +39,9 @@ function notRunning({ lost, error }, about) {
 function running({ status, details }) {
   const [level, title] = !status.can_write ? ["critical", "Cannot write"]
     : status.healthy ? ["good", "Healthy"] : ["warning", "Needs attention"];
-  const works = status.can_write && status.can_read ? "Writes and reads succeed"
+  const isFull = status.causes.some((cause) => cause.code === "quota-refusing");
+  const usual = isFull ? "The store is full: some new objects are refused" : "Writes and reads succeed";
+  const works = status.can_write && status.can_read ? usual
     : `Writes ${status.can_write ? "succeed" : "fail"}, reads ${status.can_read ? "succeed" : "fail"}`;
   const names = status.members.map((member) => member.name);
   const open = byId("members")?.open && "";

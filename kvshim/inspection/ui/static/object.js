@@ -16,6 +16,8 @@ const UNDO = {
   replace: ["Replace it with this old version",
     "It was deleted and created again. This writes the manifest from before, to overwrite the new object."],
   recreate: ["Bring it back", "Writes manifests that create it again."],
+  older: ["Bring back this older version",
+    "It was deleted later. This writes it as it was before this change. For its last version, open its deletion."],
   namespace: ["Bring back its namespace",
     "The namespace no longer exists. This writes manifests for it and its objects."],
   earlier: ["Bring it back with its namespace",

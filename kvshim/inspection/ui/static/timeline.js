@@ -87,7 +87,7 @@ function build(activity) {
   const gaps = period.gaps.map(([last, first]) =>
     h("span.gap", { "--from": Math.max(0, fraction(last)), "--to": fraction(first) }));
   const slider = h("input", {
-    id: "slider", "data-id": "slider", type: "range", min: 0, max: changes.length,
+    id: "slider", "data-id": "slider", type: "range", min: 1, max: changes.length, "--bars": changes.length,
     "aria-label": "Show changes up to",
     oninput: () => mark(activity, Number(slider.value)),
     onchange: () => choose(activity, Number(slider.value)),

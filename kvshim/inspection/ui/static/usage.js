@@ -1,7 +1,7 @@
 // What is big and what is busy: two bar charts. A row narrows the page, or opens its object.
 
 import { Part } from "./api.js";
-import { windowNotices } from "./changes.js";
+import { whichChanges, windowNotices } from "./changes.js";
 import { byId, fill, h } from "./dom.js";
 import { bytes, count, duration, moment, plural, rate } from "./format.js";
 import { link, route, segments, when } from "./route.js";
@@ -15,12 +15,12 @@ const part = new Part(byId("usage"), "usage", draw);
 const grouping = ({ by, resource, q }) => by ?? (resource || q ? "key" : "resource");
 
 export function showUsage(now) {
-  const { resource, namespace, q } = now;
+  const { resource, namespace, q, span } = whichChanges(now);
   const by = grouping(now);
   fill(byId("grouping"),
     segments(Object.entries(GROUPS).map(([name, text]) => [text, { by: name }, name === by])));
   fill(byId("usage-total"));
-  return part.show({ by, resource, namespace, q, ...(now.sizes && when(now)) });
+  return part.show({ by, resource, namespace, q, span, ...(now.sizes && when(now)) });
 }
 
 function draw(usage) {
