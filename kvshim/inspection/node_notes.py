@@ -12,7 +12,6 @@ from kvshim.advice.findings import with_procedure
 from kvshim.base.advice import with_steps
 from kvshim.base.errors import KvshimError, StartupError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
-from kvshim.cluster.operator.missing_writes import missing_writes
 from kvshim.store.backend.datadir import RAFT_NAME
 from kvshim.store.backend.files import wal_of
 from kvshim.store.backend.lost_wal import wal_state
@@ -89,6 +88,8 @@ def file_notes(path: Path) -> Callable[[], list[str]]:
 
 
 def _of_unused_file(path: Path) -> list[str]:
+    from kvshim.cluster.operator.missing_writes import missing_writes  # slow to import
+
     with closing(PagedReader(path)) as store:
         missing = missing_writes(path, store, *store.applied())
     return [] if missing is None else [with_steps(f"{missing.finding}.", missing.steps)]

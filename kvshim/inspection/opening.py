@@ -1,11 +1,14 @@
-"""Opens the source for a data directory, or for backups."""
+"""Opens the source for a data directory, or for backups.
+
+Most commands need only the store, so the code for backups is imported when they are opened.
+"""
 
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kvshim.admin.calls import BACKUP_SETTINGS, Empty
 from kvshim.advice.findings import with_procedure
@@ -14,16 +17,16 @@ from kvshim.base.errors import KvshimError, Outdated
 from kvshim.base.progress import Progress, no_progress
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError, NoAnswer
 from kvshim.config.service_variables import is_service_data_dir, service_setting
-from kvshim.inspection.backups_source import BackupsSource, OwnCluster
-from kvshim.inspection.joined_source import JoinedSource
 from kvshim.inspection.node_notes import NodeNotes
 from kvshim.inspection.noted_times import NotedTimes
 from kvshim.inspection.source import Source
 from kvshim.inspection.store_source import StoreSource
-from kvshim.store.apply.members import cluster_of, founding_of
 from kvshim.store.backend.member_file import Began, MemberNote, read_member
 from kvshim.store.backend.paged_reader import PagedReader, store_in
 from raft.paths import exists
+
+if TYPE_CHECKING:
+    from kvshim.inspection.backups_source import BackupsSource, OwnCluster
 
 _CALL_SECONDS_MAX: Final = 5.0
 
@@ -51,6 +54,8 @@ def open_data_dir(data_dir: Path, backups: BackupOptions) -> Source:
 
     Backups that the node names are opened when needed, and a failure is only a note in `reach`.
     """
+    from kvshim.inspection.joined_source import JoinedSource
+
     with ExitStack() as opened:
         store = opened.enter_context(closing(open_store(data_dir)))
         open_own = partial(_open_own_backups, data_dir, backups)
@@ -61,6 +66,8 @@ def open_data_dir(data_dir: Path, backups: BackupOptions) -> Source:
 
 def open_backups(url: str, backups: BackupOptions) -> Source:
     """The backups in a destination. Raises `KvshimError`."""
+    from kvshim.inspection.backups_source import BackupsSource
+
     return BackupsSource(url, keys_in(backups.key_files), backups.cluster, backups.progress)
 
 
@@ -75,6 +82,8 @@ def describe_backups(data_dir: Path, url: str) -> str:
 
 
 def _open_own_backups(data_dir: Path, backups: BackupOptions) -> BackupsSource:
+    from kvshim.inspection.backups_source import BackupsSource
+
     url, key_files = backups.url, list(backups.key_files)
     if not url:
         url, key_file = _backup_settings(data_dir)
@@ -109,6 +118,9 @@ def _backup_settings(data_dir: Path) -> tuple[str, str]:
 
 
 def _cluster_in(data_dir: Path) -> OwnCluster:
+    from kvshim.inspection.backups_source import OwnCluster
+    from kvshim.store.apply.members import cluster_of, founding_of
+
     path, member = store_in(data_dir), read_member(data_dir) or MemberNote()
     if path is None:
         raise Outdated(f"the store in {data_dir} was replaced while it was being read: try again")

@@ -14,6 +14,7 @@ from kvshim.inspection.kubernetes.paths import BadPath, format_path, parse_path
 from kvshim.inspection.kubernetes.render import _dump, as_text, to_json, to_yaml
 from kvshim.inspection.kubernetes.values import Decoder, Format, Secrets
 from tests.inspection.kubernetes.stored import AWKWARD_TEXTS, as_json, as_protobuf, envelope, field
+from tests.inspection.support import secret
 from tests.support.messages import says, wording
 
 KEY = b"/registry/pods/shop/web"
@@ -219,3 +220,10 @@ YAML_TEXTS = st.text("ay1.-_/$ :#\n'\"é{|", max_size=6) | st.text(max_size=3)
 )
 def test_yaml_is_what_pyyaml_writes(content):
     assert to_yaml(content) == _dump(content)
+
+
+def test_hiding_a_secret_does_not_change_a_value_that_shares_its_parts():
+    stored = secret("password")
+    shown = Decoder(secrets=Secrets.SHOW).decode(b"key", stored)
+    assert "password" not in str(Decoder().decode(b"key", stored).content["metadata"])
+    assert "password" in str(shown.content["metadata"])
