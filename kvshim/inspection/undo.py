@@ -20,6 +20,7 @@ from kvshim.inspection.kubernetes.lifecycle import (
     is_leaving,
     left_to_controller,
     may_be_work,
+    outline_if_recreated,
     true_conditions,
 )
 from kvshim.inspection.kubernetes.manifests import is_terminating, items, without_idle_managers
@@ -170,12 +171,19 @@ class _Planner:
                 or (scope.covers(name) if scope.window is None else name in scope.window)
             ):
                 value = self._decoder.decode(entry.key, state.value(entry.revision, entry.sub))
-                if value.format is Format.OBJECT:
-                    value = replace(value, content=without_idle_managers(value.content))
-                past[name] = value
                 if entry.key not in created:
                     self._absent.add(name)
+                past[name] = self._pruned(name, value)
         return past
+
+    def _pruned(self, name: Name, value: Value) -> Value:
+        """Without what the plan does not need, since all of the past is in memory at once."""
+        if value.format is not Format.OBJECT:
+            return value
+        content = without_idle_managers(value.content)
+        if name in self._absent and name not in self._scope.named:
+            content = outline_if_recreated(name, content)
+        return replace(value, content=content)
 
     def _ranges(self, source: Source, moment: Moment) -> list[Selection]:
         """Where to look. The store's history is short and has no gaps, so it saves a full scan."""

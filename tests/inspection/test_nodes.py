@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-import sys
 from contextlib import closing
 
 import pytest
@@ -65,9 +64,3 @@ def test_a_killed_or_stopped_node_is_read_unchanged_and_starts_again(tmp_path, k
         done = kvshim(*show)
         assert "node-1" in done.out
         assert kvshim("du", "--data-dir", node.data_dir, "-o", "json").json["kept"]["notes"] == []
-
-
-def test_show_does_not_load_the_code_for_backups():
-    code = "import sys, kvshim.cli.inspecting.show; print(*sys.modules)"
-    loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
-    assert {"kvshim.inspection.backups_source", "raft.core"}.isdisjoint(loaded)

@@ -10,7 +10,8 @@ from kvshim.base.errors import Outdated
 from kvshim.base.kubernetes_folders import folder_of_resource
 from kvshim.inspection.choice import NEVER_IN_BULK, Chosen, Exclusion
 from kvshim.inspection.kubernetes.table import table
-from tests.inspection.kubernetes.stored import as_json
+from kvshim.inspection.kubernetes.values import Decoder
+from tests.inspection.kubernetes.stored import as_json, as_protobuf, field
 from tests.inspection.support import k8s, write_store
 from tests.support.messages import says, wording
 from tests.support.terminal import steps_in
@@ -215,3 +216,19 @@ def test_objects_are_not_kept_in_memory(fill, kvshim):
     finally:
         tracemalloc.stop()
     assert len(names()) == 100
+
+
+def test_a_label_rules_objects_out_undecoded_but_chooses_no_damaged_one(
+    kvshim, tmp_path, monkeypatch
+):
+    def labelled(name, app, extra=b""):
+        content = k8s("v1", "Pod", "shop", name, metadata={"labels": {"app": app}})
+        return f"/registry/pods/shop/{name}".encode(), as_protobuf(content, extra)
+
+    writes = [labelled("a", "web"), labelled("b", "db"), labelled("c", "web", field(2, b"\xff"))]
+    decode, decoded = Decoder.decode, set()
+    monkeypatch.setattr(Decoder, "decode", lambda *it: decoded.add(it[1]) or decode(*it))
+    data_dir = write_store(tmp_path, writes)
+    done = kvshim("select", "pods", "-l", "app=web", "-o", "-", "--data-dir", data_dir)
+    assert done.json["metadata"]["name"] == "a"
+    assert writes[1][0] not in decoded

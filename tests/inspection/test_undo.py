@@ -4,14 +4,17 @@ import os
 import shlex
 import sys
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 import yaml
 
 from kvshim.inspection.inspector import Inspector
+from kvshim.inspection.kubernetes import definitions
+from kvshim.inspection.kubernetes import plan as plans
 from kvshim.inspection.store_source import StoreSource
 from kvshim.inspection.undo import CannotUndo, plan_undo
-from tests.inspection.kubernetes.stored import as_protobuf
+from tests.inspection.kubernetes.stored import as_json, as_protobuf
 from tests.inspection.support import files_in, k8s, secret, write_store
 from tests.store.exchange.support import compact, open_store
 from tests.support.messages import pattern, says, wording
@@ -229,3 +232,23 @@ def test_secrets_reach_a_terminal_only_on_request(store, kvshim, monkeypatch):
     refused = kvshim("undo", "ns/shop")
     assert (refused.code, refused.out) == (2, "")
     assert "Secret" in kinds(kvshim("undo", "ns/shop", "-o", "-").out)
+
+
+def test_an_undo_reads_a_definition_and_renders_a_manifest_only_once(kvshim, tmp_path, monkeypatch):
+    spec = {"versions": [{"name": "v1", "served": True, "storage": True}]}
+    name = "things.example.com"
+    definition = k8s("apiextensions.k8s.io/v1", "CustomResourceDefinition", "", name, spec=spec)
+    writes = [
+        (f"/registry/apiextensions.k8s.io/customresourcedefinitions/{name}", definition),
+        ("/registry/namespaces/shop", k8s("v1", "Namespace", "", "shop")),
+        *(
+            (f"/registry/example.com/things/shop/{n}", k8s("example.com/v1", "Thing", "shop", n))
+            for n in "abcde"
+        ),
+    ]
+    data_dir = write_store(tmp_path / "data", [(k.encode(), as_json(v)) for k, v in writes])
+    monkeypatch.setattr(definitions, "essence", read := Mock(wraps=definitions.essence))
+    monkeypatch.setattr(plans, "to_yaml", rendered := Mock(wraps=plans.to_yaml))
+    options = "--include-existing", "-o", tmp_path / "undo.yaml", "--data-dir", data_dir
+    assert kvshim("undo", "namespaces/shop", *options).code == 0
+    assert (read.call_count, rendered.call_count) == (1, 6)

@@ -6,7 +6,7 @@ from typing import Final
 
 from kvshim.inspection.kubernetes.helm import is_uninstalled
 from kvshim.inspection.kubernetes.keys import Name
-from kvshim.inspection.kubernetes.manifests import is_terminating, items
+from kvshim.inspection.kubernetes.manifests import Manifest, is_terminating, items
 from kvshim.inspection.kubernetes.paths import lookup
 from kvshim.inspection.kubernetes.plan import LeftOut, Objects
 from kvshim.inspection.kubernetes.values import Value
@@ -90,6 +90,15 @@ def left_to_controller(name: Name, content: object, others: Objects) -> LeftOut 
         elif lookup(owner, ("controller",)) and name.resource not in (*STATE, *CONTAINERS):
             return LeftOut.OPERATED
     return None
+
+
+def outline_if_recreated(name: Name, content: Manifest) -> Manifest:
+    """Of a deleted Pod or ReplicaSet that its controller makes again, only what says so."""
+    is_bulky = name.resource in ("pods", "replicasets")
+    if is_bulky and left_to_controller(name, content, lambda _: None):
+        kept = {each: content[each] for each in content.keys() & {"apiVersion", "kind", "metadata"}}
+        return kept | {"status": {"phase": lookup(content, ("status", "phase"))}}
+    return content
 
 
 def dependents(roots: Iterable[Name], objects: Mapping[Name, Value]) -> dict[Name, Name]:

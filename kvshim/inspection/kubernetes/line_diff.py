@@ -16,6 +16,8 @@ _EDITS_MAX: Final = 500
 
 _Pair = tuple[int, int]
 """The positions of one line in the old and the new text."""
+type _Runs = tuple[range, int, _Runs] | None
+"""A path's last run of equal lines in `old`, its diagonal, and the runs before it."""
 
 
 def hunks(old: list[str], new: list[str]) -> Iterator[str]:
@@ -65,11 +67,9 @@ def _kept(old: Sequence[str], new: Sequence[str]) -> list[_Pair]:
 def _with_fewest_edits(old: Sequence[str], new: Sequence[str]) -> list[_Pair] | None:
     """None if it takes more than `_EDITS_MAX`.
 
-    A diagonal is a position in `old` minus that in `new`. Each has how far a path gets in `old`,
-    and the path's runs of equal lines as a linked list.
+    A diagonal is a position in `old` minus that in `new`. Each has how far its path gets in `old`.
     """
-    type Runs = tuple[range, int, Runs] | None
-    paths: dict[int, tuple[int, Runs]] = {1: (0, None)}
+    paths: dict[int, tuple[int, _Runs]] = {1: (0, None)}
     for edits in range(_EDITS_MAX + 1):
         for diagonal in range(-edits, edits + 1, 2):
             start, runs = paths.get(diagonal + 1, (-1, None))

@@ -30,11 +30,10 @@ def copied(content: Any) -> Any:  # noqa: ANN401 - JSON
 
 def essence(content: Manifest) -> Manifest:
     """A copy without the status, and without the metadata that Kubernetes maintains."""
-    manifest = {name: each for name, each in content.items() if name != "status"}
+    manifest = {n: copied(each) for n, each in content.items() if n not in ("status", "metadata")}
     metadata = content.get("metadata", {})
     kept = ("name", "namespace", "labels", "annotations")
-    manifest["metadata"] = {name: metadata[name] for name in kept if metadata.get(name)}
-    manifest = copied(manifest)
+    manifest["metadata"] = {name: copied(metadata[name]) for name in kept if metadata.get(name)}
     remove(manifest, _ANNOTATIONS, *_COUNTERS)
     if manifest["apiVersion"] == "apiregistration.k8s.io/v1beta1":
         manifest["apiVersion"] = "apiregistration.k8s.io/v1"  # the same fields, and still served

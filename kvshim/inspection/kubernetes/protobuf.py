@@ -173,7 +173,7 @@ class _Message:
         return lookup(field.convert(value, []), rest)
 
 
-@lru_cache(maxsize=2048)
+@lru_cache(maxsize=512)
 def _recently_converted(message: _Message, data: bytes) -> tuple[dict[str, Any], list[str]]:
     unknown: list[str] = []
     return message.convert(data, unknown), unknown

@@ -270,8 +270,8 @@ def test_an_alarm_a_stopped_node_and_a_stopped_page_server_are_said(page, tmp_pa
             expect(page.locator("#health h1")).to_have_text("Healthy")
 
             with closing(EtcdClient(node.target)) as client, suppress(grpc.RpcError):  # the quota
-                for number in range(20):
-                    client.put(b"big-%d" % number, bytes(200_000))
+                for number in range(200):
+                    client.put(b"big-%d" % number, bytes(30_000))
             page.click("#refresh")
             expect(page.locator("#health [role=alert]")).to_be_visible()
             expect(page.locator(ROWS).last).to_contain_text("big-0")
