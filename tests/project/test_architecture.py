@@ -229,11 +229,11 @@ def test_the_map_equals_the_folders():
     assert sorted(mapped_folders()) == sorted(real)
 
 
-def test_the_modules_that_the_architecture_page_names_exist():
-    page = "".join(PAGE.read_text().split("```")[::2]) + "`apply.planted`"
+def test_the_modules_that_the_architecture_and_design_pages_name_exist():
+    text = "".join(path.read_text() for path in (PAGE, *PAGE.parent.glob("design/*.md")))
+    page = "".join(text.split("```")[::2]) + "`apply.planted`"
     named = re.findall(r"`([a-z_]+(?:\.[a-z_0-9]+)+)(?:\.[A-Z]\w*)?`", page)
-    known = "".join(f".{name} " for name, _ in modules())
+    known = "".join(f".{name} " for name, _ in modules(("kvshim", "pglog", "raft", "bench")))
     missing = {name for name in named if f".{name} " not in known}
-    assert {name for name in missing if not name.endswith((".db", ".json", ".py"))} == {
-        "apply.planted"
-    }
+    files = (".db", ".json", ".keep", ".py", ".slice", ".toml", ".yaml")
+    assert {name for name in missing if not name.endswith(files)} == {"apply.planted"}
