@@ -46,8 +46,8 @@ def _tree(*lines: str) -> str:
 def _add_navigation(_app: Sphinx, name: str, source: list[str]) -> None:
     if name == root_doc:
         source[0] += _navigation(source[0])
-    elif name == "docs/adr/README":
-        source[0] += _tree(":glob:", ":hidden:", "", "0*")
+    elif name == "docs/design/README":
+        source[0] += _tree(":glob:", ":hidden:", "", "*")
 
 
 def _name_folders(app: Sphinx, name: str, source: list[str]) -> None:

@@ -85,9 +85,9 @@ def test_the_index_of_the_manual_has_every_page() -> None:
     assert {str(page.relative_to(DOCS)) for page in pages} - {"README.md"} <= linked
 
 
-def test_the_index_of_decisions_has_every_page() -> None:
-    linked = LINK.findall((DOCS / "adr/README.md").read_text())
-    assert linked == sorted(page.name for page in DOCS.glob("adr/0*.md"))
+def test_the_index_of_the_design_has_every_page() -> None:
+    linked = set(LINK.findall((DOCS / "design/README.md").read_text()))
+    assert {page.name for page in DOCS.glob("design/*.md")} - linked == {"README.md"}
 
 
 def test_tests_that_the_parts_run_exist() -> None:
