@@ -1,7 +1,7 @@
 """Checks that the files which libpq reads for a connection do not hang. Any thread.
 
 psycopg holds the interpreter's lock while libpq reads the password file and the service file. On a
-share that hangs, that would stop every thread. So a thread reads them first (ADR 0053).
+share that hangs, that would stop every thread. So a thread reads them first.
 """
 
 import os

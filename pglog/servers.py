@@ -1,6 +1,6 @@
 """Chooses the server for all connections of a front end: the primary with the newest timeline.
 
-Blocking methods for any thread. docs/adr/0033 has the reasons.
+Blocking methods for any thread. docs/design/front-ends.md has the reasons.
 """
 
 import re

@@ -1,7 +1,9 @@
-"""Decides whether two logs, stores or backups are of one history (ADR 0056). Pure.
+"""Decides whether two logs, stores or backups are of one history. Pure.
 
 Raft identifies an entry by index and term. Members that run on older copies of their disks use both
 a second time, and begin each term with the same empty entry. So only equal data is proof.
+
+docs/design/recovery.md has the reasons.
 """
 
 import struct

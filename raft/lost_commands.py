@@ -1,9 +1,11 @@
-"""Finds the commands of this member that a change of leader has lost (ADR 0055).
+"""Finds the commands of this member that a change of leader has lost.
 
 A command is appended in the term in which it was proposed, or never, and terms in a log never fall.
 So a command that was not committed before an entry of a later term never will be, and may be
 proposed again. Forgetting a command is always safe: its outcome then stays unknown. For the user of
 the core.
+
+docs/design/log.md has the reasons.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,4 +1,4 @@
-"""A leader whose disk is much slower than those of the other voters hands over (ADR 0029).
+"""A leader whose disk is much slower than those of the other voters hands over.
 
 Every write waits for the leader's disk, but only for the fastest majority of the followers'. The
 handover is an ordinary transfer, so safety does not depend on any measurement. Raft thread; no

@@ -1,4 +1,4 @@
-"""Keeps a member in touch with its peers while the raft thread waits for a slow disk (ADR 0029).
+"""Keeps a member in touch with its peers while the raft thread waits for a slow disk.
 
 The raft thread sends nothing during a write, so its peers cannot tell a slow disk from a dead
 member. During such a stall the event loop sends a leader's heartbeats and a follower's answers on
@@ -7,6 +7,8 @@ leader's followers: the disk hangs then, and another member must take over.
 
 These messages commit nothing and confirm no read, so safety does not depend on them. No clock and
 no I/O; all times are seconds of one clock.
+
+docs/design/log.md has the reasons.
 """
 
 from collections.abc import Sequence

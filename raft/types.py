@@ -168,7 +168,7 @@ class Membership:
     learners: frozenset[MemberId] = frozenset()
     ballots: tuple[int, ...] = ()
     """The open ballots, oldest first: ids that at most one member ever wins. Of two voters, one
-    that has won them all is a quorum by itself (ADR 0052)."""
+    that has won them all is a quorum by itself."""
 
     @classmethod
     def of(

@@ -1,4 +1,4 @@
-"""How long members take to store entries, as their leader sees it (ADR 0029).
+"""How long members take to store entries, as their leader sees it.
 
 A follower's time runs from the sending of an entry to its acknowledgement. So it includes the
 network, and needs nothing from the follower's version. No clock and no I/O; all times are seconds

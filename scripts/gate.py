@@ -1,7 +1,7 @@
 """Runs parts for `make test-all` and `make gate`, and records each one's latest result.
 
 The results are committed, so that every clone knows a failure. A part keeps its seed until it has
-passed with it. Logs stay in build/test-all. See docs/adr/0070-test-tiers.md.
+passed with it. Logs stay in build/test-all. See docs/design/releases.md.
 
 It needs only the standard library, and runs in the root of the checkout.
 """

@@ -4,7 +4,7 @@
     python -m scripts.tree program amd64 build/trees/amd64 build/runtimes/amd64 kvshim-....whl
 
 The runtime changes only with the lock files, so the Makefile keeps it. The tree works in any
-folder, once the first line of `bin/kvshim` names that folder. See docs/adr/0034-packages.md.
+folder, once the first line of `bin/kvshim` names that folder. See docs/design/releases.md.
 """
 
 import json

@@ -2,7 +2,7 @@
 
     python -m scripts.wheel --wheel kvshim-...-none-any.whl --architecture arm64 --into FOLDER
 
-The Makefile calls this script; docs/adr/0034-packages.md has the design. Object files are kept in
+The Makefile calls this script; docs/design/releases.md has the design. Object files are kept in
 build/objects under the digest of what they were made from, so a change outside the compiled
 modules needs no compiler, and an interrupted build resumes. `CC` names the native compiler, and
 `CFLAGS=-O0` compiles a slower wheel in a third of the time.

@@ -25,7 +25,7 @@ PLAIN, TLS = "plain", "TLS"
 # protocol, and the connection is closed. h2spec expects nothing, or frames.
 NOT_THE_PREFACE = ("http2/3.5", "Sends invalid connection preface")
 ALLOWED = {PLAIN: {NOT_THE_PREFACE}, TLS: set()}
-"""By listener: package and name of the tests that may fail. docs/adr/0006 has the same table."""
+"""By listener: package and name of the tests that may fail."""
 
 
 @pytest.fixture(scope="module")

@@ -55,7 +55,7 @@ class CodeRule:
     supersedes: tuple[str, ...] = ()
     """Earlier stages of the same problem. They are not resolved while this one lasts."""
     covers: tuple[str, ...] = ()
-    """The status shows these codes, but they need no message of their own (docs/adr/0045)."""
+    """The status shows these codes, but they need no message of their own."""
 
 
 _CRITICAL: Final = Severity.CRITICAL

@@ -1,4 +1,6 @@
-"""What the operator should do, in the commands of the machine's runner (ADR 0059).
+"""What the operator should do, in the commands of the machine's runner.
 
 It may import `store` and the foundations.
+
+docs/design/advice.md has the reasons.
 """

@@ -1,4 +1,4 @@
-"""Steps for a data directory that holds, or has held, etcd's folder `member` (ADR 0062). Pure."""
+"""Steps for a data directory that holds, or has held, etcd's folder `member`. Pure."""
 
 from dataclasses import replace
 from pathlib import Path

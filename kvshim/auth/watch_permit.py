@@ -1,4 +1,4 @@
-"""Checks an open watch again whenever users or roles have changed (ADR 0017). Event loop."""
+"""Checks an open watch again whenever users or roles have changed. Event loop."""
 
 from kvshim.auth.registry import AuthRegistry
 from kvshim.auth.state import CallerIdentity

@@ -1,6 +1,8 @@
-"""Advice for the operator, which is data until it is printed (docs/adr/0059). Pure.
+"""Advice for the operator, which is data until it is printed. Pure.
 
 This module knows no runner: `kvshim.advice` makes the steps that depend on one.
+
+docs/design/advice.md has the reasons.
 """
 
 import re

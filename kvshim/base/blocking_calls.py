@@ -2,7 +2,9 @@
 
 asyncio's executor has few threads, the whole node needs them, and the process waits for them at
 exit. So each call runs on a daemon thread of its own. While `HANGING_MAX` calls hang on a mount,
-new ones fail at once (ADR 0053).
+new ones fail at once.
+
+docs/design/process.md has the reasons.
 """
 
 import asyncio

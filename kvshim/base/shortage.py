@@ -1,6 +1,6 @@
 """Failures that pass by themselves: no thread or descriptor is left, or a file is unreadable.
 
-Such a failure ends one attempt, and nothing else (ADR 0042). Any thread, unless stated otherwise.
+Such a failure ends one attempt, and nothing else. Any thread, unless stated otherwise.
 """
 
 import asyncio

@@ -3,7 +3,7 @@
 A new process closes what it has inherited before it runs its program. If a file is open on a share
 that hangs, so does that `close`. The parent then waits, and the child keeps the node's ports and
 the lock of its data directory. So the thread `spawner` starts all children. It has its own, empty
-table of descriptors (ADR 0053).
+table of descriptors.
 """
 
 import ctypes

@@ -9,8 +9,9 @@ ETCD_VERSION = "3.7.5"
 
 FORMAT_VERSION = 10
 """The newest cluster version that this binary supports: it covers the content of log entries, kv.db
-and snapshots, and the calls between members. A cluster never exceeds the version of any member
-(docs/adr/0016). `kvshim.store.apply.versions` lists what each version added."""
+and snapshots, and the calls between members. A cluster never exceeds the version of any member.
+`kvshim.store.apply.versions` lists what each version added.
+"""
 
 AUTOMATIC_VERSION = 9
 """The version to which a cluster rises by itself. Release 0.3.0 still opens its data."""

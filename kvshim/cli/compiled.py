@@ -1,4 +1,4 @@
-"""Reports whether this is the compiled build (docs/adr/0020-compiled.md)."""
+"""Reports whether this is the compiled build."""
 
 from raft.core import log
 

@@ -1,4 +1,4 @@
-"""The files and settings that `kvshim setup` manages, and that members may fetch (ADR 0072)."""
+"""The files and settings that `kvshim setup` manages, and that members may fetch."""
 
 import re
 from collections.abc import Mapping

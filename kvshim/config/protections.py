@@ -1,6 +1,8 @@
-"""Finds protections that the settings ask for, and that a node would not apply (ADR 0078). Pure.
+"""Finds protections that the settings ask for, and that a node would not apply. Pure.
 
 Each finding says what is wrong, and then what to do. `node.startup.unprotected` refuses them.
+
+docs/design/machine.md has the reasons.
 """
 
 import re

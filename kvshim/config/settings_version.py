@@ -1,4 +1,4 @@
-"""Orders the settings that members fetch from each other, by their changes (ADR 0072)."""
+"""Orders the settings that members fetch from each other, by their changes."""
 
 import hashlib
 import re

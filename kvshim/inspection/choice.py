@@ -1,4 +1,4 @@
-"""The objects that a user has chosen to delete, as references for kubectl (docs/adr/0058).
+"""The objects that a user has chosen to delete, as references for kubectl.
 
 A reference has its kind from the resource, and its name from the key, so no object's content can
 redirect it. One value at a time is in memory.

@@ -1,4 +1,4 @@
-"""Puts a node's instruments into prometheus-client's registry, beside its collectors (ADR 0004).
+"""Puts a node's instruments into prometheus-client's registry, beside its collectors.
 
 The library takes 3 MiB, so the first scrape loads it. That can fail, as during a shortage of
 descriptors or an upgrade, and must leave nothing behind. Any thread but the event loop.

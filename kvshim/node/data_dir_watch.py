@@ -1,7 +1,7 @@
 """Notices when the data directory's path no longer leads to the files that the node has open.
 
 If a late disk is mounted over a node, it would read one store and write to another. A member that
-commits alone keeps the last copy instead of exiting (ADR 0071). Event loop: as in
+commits alone keeps the last copy instead of exiting. Event loop: as in
 `upkeep.disk_space`, the kernel answers from memory, because the files are open.
 """
 

@@ -1,4 +1,4 @@
-"""A start on a data directory with etcd's folder: converts a restore, or refuses (ADR 0062).
+"""A start on a data directory with etcd's folder: converts a restore, or refuses.
 
 Main thread, before the event loop runs. A signal ends it as it ends a command.
 """

@@ -1,4 +1,4 @@
-"""Asks the machine of an unreachable member whether it has begun another cluster (ADR 0056).
+"""Asks the machine of an unreachable member whether it has begun another cluster.
 
 Such a node has lost its certificates, so nothing here is authenticated. The question goes to its
 client port, if that has no TLS. Event loop.

@@ -3,7 +3,7 @@
 It must not exit, since its service manager would start it on that copy. Nor can it keep running:
 many of its threads open files by their paths. So it executes its program again, which ends them
 all as a crash would, and passes on the lock and the covered directory. That process only waits,
-and then starts the node (ADR 0071). It keeps nothing open in the copy, or `umount` would fail.
+and then starts the node. It keeps nothing open in the copy, or `umount` would fail.
 Main thread.
 """
 

@@ -1,8 +1,8 @@
-"""Notices a first node that was started on an empty disk, and so began a second cluster (ADR 0056).
+"""Notices a first node that was started on an empty disk, and so began a second cluster.
 
 With peer flags, the handshake shows that to both sides. Without them the node has a new CA and no
 peer port, so its former members ask it (`missing_member`). Anybody could, so that never stops
-it. A node whose start has converted etcd's restore is treated alike (ADR 0062). Event loop.
+it. A node whose start has converted etcd's restore is treated alike. Event loop.
 """
 
 import asyncio

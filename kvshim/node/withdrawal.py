@@ -1,4 +1,4 @@
-"""Turns clients away from a member that has withdrawn, and keeps it from leading (ADR 0011).
+"""Turns clients away from a member that has withdrawn, and keeps it from leading.
 
 `cluster.integrity.self_repair` decides when that begins and ends. Event loop.
 """

@@ -1,4 +1,4 @@
-"""Which causes of a status belong to one incident (docs/adr/0045). Pure.
+"""Which causes of a status belong to one incident. Pure.
 
 A cause *covers* another if its message makes a second one needless. Only the pairs in
 `kvshim.admin.status_codes` do, so an unknown code is always sent. No two codes cover each other, so

@@ -112,7 +112,7 @@ class CertificateAuthority:
     ) -> bytes:
         """A member's certificate (DER) for the key of `csr`, which provides nothing else.
 
-        `above` is the rank of the certificate that it replaces (ADR 0041).
+        `above` is the rank of the certificate that it replaces.
         Raises `PkiError` if the CSR is invalid or not signed by its own key, or the CA has expired.
         """
         refuse_expired(self._certificate, now)

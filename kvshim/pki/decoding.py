@@ -66,7 +66,7 @@ class DecodedCertificate:
         return self._number("cluster", 0), self._number("member", 0)
 
     def rank(self) -> int:
-        """A member's later certificate has a higher rank (ADR 0041). Raises `PkiError`."""
+        """A member's later certificate has a higher rank. Raises `PkiError`."""
         return self._number("rank", int(self.validity.not_before))
 
     def _number(self, what: str, default: int) -> int:

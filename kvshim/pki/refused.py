@@ -1,4 +1,4 @@
-"""The refused certificates that a trusted CA has signed (docs/adr/0061). Event loop.
+"""The refused certificates that a trusted CA has signed. Event loop.
 
 OpenSSL checks signatures last, so its reason does not tell a stranger from a known client. A child
 process checks them. Anybody can present a certificate, so all collections here are bounded, and so

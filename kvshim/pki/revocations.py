@@ -1,4 +1,4 @@
-"""What the revocation lists of one file revoke (docs/adr/0061). Any thread.
+"""What the revocation lists of one file revoke. Any thread.
 
 As in etcd, the lists' signatures and dates are not checked: the operator has chosen the file.
 """

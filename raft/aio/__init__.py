@@ -1,4 +1,4 @@
 """The event loop of a node, and the transport of its connections. Both are asyncio's interfaces.
 
-docs/adr/0039-event-loop.md says why they replace asyncio's own. Each works without the other.
+docs/design/process.md says why they replace asyncio's own. Each works without the other.
 """

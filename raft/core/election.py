@@ -110,7 +110,7 @@ def timeout_ticks(r: Replica) -> int:
     """Return the ticks after which this member campaigns.
 
     The result of an election waits for the voters' disks. So during one a member waits longer
-    if its own disk is slow, and twice as long after each election that failed (ADR 0029). The wait
+    if its own disk is slow, and twice as long after each election that failed. The wait
     for a silent leader does not grow by that, nor does that between pre-votes, which write nothing.
     """
     if r.gave_way and r.elections == 0 and r.role is Role.FOLLOWER:
@@ -260,7 +260,7 @@ def check_quorum(r: Replica) -> None:
 
 
 def check_progress(r: Replica) -> None:
-    """Give way if heartbeats reach a majority, but uncommitted entries do not (ADR 0040).
+    """Give way if heartbeats reach a majority, but uncommitted entries do not.
 
     There is no transfer, which would need those entries. Of two voters without a ballot, the other
     could not commit either. A snapshot is copied before its first byte moves, so it counts until

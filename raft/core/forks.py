@@ -1,4 +1,4 @@
-"""A member finds that its leader is of another history, and keeps its own (ADR 0056).
+"""A member finds that its leader is of another history, and keeps its own.
 
 Every leader has all committed entries (paper 5.4.3), unless members have lost durable ones. A
 request that contradicts this log proves that at any time. One that only ends too early may be late,
@@ -9,6 +9,8 @@ prove to be of its history. The record ends when a leader has its entries.
 
 The logs do not say which history is the right one. A sole voter that learns it from elsewhere
 concedes, and tells the others once that is durable. They may then continue without it.
+
+docs/design/recovery.md has the reasons.
 """
 
 from collections.abc import Sequence

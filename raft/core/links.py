@@ -1,4 +1,4 @@
-"""What the core may ask about the network before a timeout ends a term (ADR 0040).
+"""What the core may ask about the network before a timeout ends a term.
 
 The answers only postpone elections, so safety does not depend on them.
 """

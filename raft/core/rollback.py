@@ -1,7 +1,9 @@
-"""A member whose disk was rolled back finds a term that it has never been in (ADR 0028).
+"""A member whose disk was rolled back finds a term that it has never been in.
 
 It has forgotten terms and votes as well as entries. Until a majority made of other voters has told
 it their terms, its refill term is `UNKNOWN_TERM`, and it takes part in nothing.
+
+docs/design/log.md has the reasons.
 """
 
 from typing import Final

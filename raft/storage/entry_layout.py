@@ -6,7 +6,7 @@ Format 3 writes frames back to back. Format 4 spreads each frame over sectors:
              within its frame (4), 496 bytes of the frame, padded with zeros
 
 A disk writes a sector whole or not at all, so only damage leaves one with a wrong checksum.
-docs/adr/0028 has the reasons.
+docs/design/log.md has the reasons.
 """
 
 from enum import Enum, auto

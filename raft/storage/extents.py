@@ -2,7 +2,7 @@
 
 An *extent* is a run of frames with one tag. The newest may be open: appends add frames to it
 without a change of its row. All others are sealed. No byte of an extent that has a row is written
-again, except with the same value. docs/adr/0027 and 0028 have the rules and their reasons.
+again, except with the same value. docs/design/log.md has the rules and their reasons.
 
 The thread that owns the connection owns the object. Errors are `LogError`, or apsw's.
 """

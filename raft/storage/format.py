@@ -4,8 +4,8 @@ Only `raft/` reads or writes this file. The thread that owns the connection call
 `state` is a single row with the member's identity, Raft's hard state and the index up to which the
 log was compacted (the column `cut_index`). `extents` says where the entries are in
 `raft.db-entries` (`extents.py`). Until the file has that table, they are rows of `entries`.
-`witness` belongs to `witness.py`. `refill` has a row once the log has lost entries (docs/adr/0028).
-`fork` exists only while one is recorded; it needs no format, and 0.4.0 ignores it (docs/adr/0056).
+`witness` belongs to `witness.py`. `refill` has a row once the log has lost entries.
+`fork` exists only while one is recorded; it needs no format, and 0.4.0 ignores it.
 """
 
 import struct

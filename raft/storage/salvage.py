@@ -2,7 +2,7 @@
 
 The log restarts after the last entry that the state machine holds, with the intact entries that
 follow it. It may have lost entries that the member acknowledged, so it moves to a new term and
-awaits a refill (`raft.core.replica.Replica.awaits_refill`). docs/adr/0028 has the reasons.
+awaits a refill (`raft.core.replica.Replica.awaits_refill`). docs/design/log.md has the reasons.
 
 The calling thread owns the connections, and no process runs the log. Errors are `LogError`.
 """

@@ -1,4 +1,4 @@
-"""Large snapshots that an earlier process had begun to receive or to check (ADR 0066).
+"""Large snapshots that an earlier process had begun to receive or to check.
 
 Such a file only saves the transfer: it is used if its sender offers the same snapshot again, and is
 then verified like a new one. Methods block; any thread.

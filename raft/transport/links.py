@@ -1,8 +1,10 @@
-"""How much silence the links to other members explain (ADR 0040).
+"""How much silence the links to other members explain.
 
 On a thin link, heartbeats and pings wait in the same queues as a large transfer, and are lost with
 it. Whoever is about to time out asks here first, so a good link costs nothing. Only open
 connections count. The event loop adds them, and any thread may ask. Times are seconds.
+
+docs/design/log.md has the reasons.
 """
 
 import asyncio

@@ -14,7 +14,7 @@ from raft.transport.traffic import Timed
 from raft.types import MemberId
 
 NEWEST_VERSION: Final = 2
-"""The version of the protocol between members. Each release raises it (docs/adr/0016)."""
+"""The version of the protocol between members. Each release raises it."""
 
 OLDEST_VERSION: Final = NEWEST_VERSION - 1
 """That of the previous release. Two members speak the newest version that both know."""

@@ -1,4 +1,4 @@
-"""Looks up host names, and keeps the last answer for when the name server fails (ADR 0063).
+"""Looks up host names, and keeps the last answer for when the name server fails.
 
 asyncio uses the threads of its default executor for lookups. They are few, and the program waits
 for them when it ends: a name server that does not answer occupies one for half a minute. Here each

@@ -168,7 +168,7 @@ class _Transfer:
 
 
 class _SlowStart:
-    """Limits the first bytes in flight to one chunk and a quarter of those sent (ADR 0040).
+    """Limits the first bytes in flight to one chunk and a quarter of those sent.
 
     On a thin link, TCP's first burst would hold up heartbeats for an election timeout, before the
     followers have measured any delay.

@@ -1,4 +1,4 @@
-"""Where members were last met, for when their names do not lead to them (ADR 0063). Event loop."""
+"""Where members were last met, for when their names do not lead to them. Event loop."""
 
 from collections.abc import Mapping
 

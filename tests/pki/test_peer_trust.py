@@ -1,4 +1,4 @@
-"""Whom a member trusts outside a certificate's dates (ADR 0041), over real TLS."""
+"""Whom a member trusts outside a certificate's dates, over real TLS."""
 
 import asyncio
 import shutil

@@ -1,4 +1,4 @@
-"""The compiled modules keep mypyc's rules, listed in docs/adr/0020-compiled.md.
+"""The compiled modules keep mypyc's rules, listed in docs/design/process.md.
 
 A coroutine compiled by mypyc has no exception state of its own. What it awaits while it handles an
 exception lets other coroutines run with that exception as theirs, and an `await` in `finally` then

@@ -23,7 +23,7 @@ GUARDED = {
     "kvshim/serving/transport/tls": {"_msg_callback"},
 }
 """Used only if `raft.aio.python_version.TESTED_PYTHON`. Otherwise a public alternative runs, except
-for `_msg_callback`: status then lacks a warning (ADR 0061)."""
+for `_msg_callback`: status then lacks a warning."""
 
 OURS = {
     "kvshim/backup/destination": {"_S3"},

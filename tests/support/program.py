@@ -1,6 +1,6 @@
 """The kvshim that tests and measurements start: the checkout's, or that of `KVSHIM_PROGRAM`.
 
-`make conformance` and `make bench` name the compiled one (docs/adr/0020-compiled.md).
+`make conformance` and `make bench` name the compiled one.
 """
 
 import os

@@ -1,7 +1,6 @@
 """Groups timelines by the cluster that wrote them, and determines which cluster replaced which.
 
-Identical bootstrap flags give identical cluster ids, so one id may have several histories
-(docs/adr/0031).
+Identical bootstrap flags give identical cluster ids, so one id may have several histories.
 """
 
 import zlib

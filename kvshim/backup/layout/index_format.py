@@ -3,7 +3,8 @@
     <timeline>/index/<entry>-<entry>-<term>-<crc>-<revision>-<revision>.idx[.age]
 
 The log holds requests, and only a replay shows what they changed. An index keeps that result, so
-that `kvshim history` need not replay. No restore needs it. docs/adr/0037 has the reasons.
+that `kvshim history` need not replay. No restore needs it. docs/design/inspection.md has the
+reasons.
 
 The file is a series of Zstandard frames: for each block an `IndexBlock` and its values, and then
 an `IndexSummary`. It ends with the size of that last frame, and the CRC-32 of all bytes before.

@@ -1,4 +1,6 @@
-"""Empty files whose names record facts about a timeline. Pure. docs/adr/0031 lists them.
+"""Empty files whose names record facts about a timeline. Pure.
+
+docs/design/backups.md lists them.
 
 A name that cannot be parsed belongs to another program, or to a later version, and is ignored.
 """

@@ -1,4 +1,4 @@
-"""Selects the cluster to restore. It never guesses: docs/adr/0031."""
+"""Selects the cluster to restore. It never guesses."""
 
 from collections.abc import Collection, Sequence
 from typing import NamedTuple

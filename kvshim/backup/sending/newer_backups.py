@@ -1,4 +1,4 @@
-"""Decides at a sole voter's start whether its backups prove its data outdated (ADR 0077).
+"""Decides at a sole voter's start whether its backups prove its data outdated.
 
 No other member can tell it that it runs on an old disk image, or on a copy. Event loop.
 """

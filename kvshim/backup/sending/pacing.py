@@ -1,6 +1,6 @@
 """Decides when a full backup is due, and when reading back the changes will do. Event loop.
 
-Each hour ends with one of the two. docs/adr/0067 has the reasons.
+Each hour ends with one of the two. docs/design/backups.md has the reasons.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Decides which backups of a history have expired. Pure. docs/adr/0031 has the reasons.
+"""Decides which backups of a history have expired. Pure. docs/design/backups.md has the reasons.
 
 Ages are in the cluster's running time, never wall-clock time.
 """

@@ -1,7 +1,8 @@
 """The job that rebuilds a member's store from its backups and its log, without losing a write.
 
-The backups are used up to an entry that the log holds too, and the log from there on. docs/adr/0011
-gives the reasons. Runs in `kvshim.backup.worker`, and changes neither the backups nor the log.
+The backups are used up to an entry that the log holds too, and the log from there on.
+docs/design/repair.md gives the reasons. Runs in `kvshim.backup.worker`, and changes neither the
+backups nor the log.
 """
 
 import asyncio

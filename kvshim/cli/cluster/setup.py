@@ -1,4 +1,4 @@
-"""`kvshim setup`: makes this machine a production node, or changes one (ADR 0072)."""
+"""`kvshim setup`: makes this machine a production node, or changes one."""
 
 import os
 from collections.abc import Sequence

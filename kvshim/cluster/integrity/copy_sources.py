@@ -1,6 +1,6 @@
 """The sources of a running member's store. `cluster.integrity.store_search` chooses among them.
 
-Apply is paused while a copy arrives, and the log keeps running (ADR 0011). Event loop.
+Apply is paused while a copy arrives, and the log keeps running. Event loop.
 """
 
 import asyncio

@@ -10,7 +10,7 @@ It compares three kinds of hashes, each taken at a point that is the same on all
 Evidence comes before votes: if hashes differ, each member checks its store, and one that fails
 repairs it. The others are then compared again.
 
-docs/adr/0011 gives the reasons. Event loop.
+docs/design/repair.md gives the reasons. Event loop.
 """
 
 import asyncio

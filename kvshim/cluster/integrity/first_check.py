@@ -1,4 +1,4 @@
-"""Checks the whole store at a start that has a reason to doubt it (ADR 0011). Event loop.
+"""Checks the whole store at a start that has a reason to doubt it. Event loop.
 
 A read notices a changed value, but not a missing key. After a power cut an API server would fill
 its cache from such a store, long before the first scrub.

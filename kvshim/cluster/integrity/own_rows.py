@@ -1,4 +1,4 @@
-"""Rebuilds a store from its own readable rows, and advises if that is refused (ADR 0060).
+"""Rebuilds a store from its own readable rows, and advises if that is refused.
 
 For a running member (`copy_sources`) and for a start (`repairs.lone_store`). Event loop.
 """

@@ -49,7 +49,7 @@ TRANSITIONS: Final = {
 
 
 class Containment(Enum):
-    """How a member limits the harm of damage that it cannot repair (ADR 0011)."""
+    """How a member limits the harm of damage that it cannot repair."""
 
     DUE = auto()
     """The next failed attempt decides."""

@@ -5,8 +5,8 @@
     this member's alarm is active        replace the store if a majority of all voters outvotes it
 
 If damage cannot be repaired, the member withdraws where the other voters suffice, and otherwise
-raises CORRUPT. `repair_states` has the states, and docs/adr/0011 the reasons. Event loop; damage
-may be reported on any thread.
+raises CORRUPT. `repair_states` has the states, and docs/design/repair.md the reasons. Event loop;
+damage may be reported on any thread.
 """
 
 import asyncio

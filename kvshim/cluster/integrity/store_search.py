@@ -1,4 +1,4 @@
-"""Where a member gets a copy of its store, and how long it waits for one (docs/adr/0043).
+"""Where a member gets a copy of its store, and how long it waits for one.
 
     1. the leader
     2. any other member whose store this member's log continues
@@ -6,6 +6,8 @@
 
 A start (`repairs.store_peers`) and a running member (`cluster.integrity.copy_sources`)
 differ only in how they reach the members, and in what they do with the copy. Event loop.
+
+docs/design/repair.md has the reasons.
 """
 
 import asyncio

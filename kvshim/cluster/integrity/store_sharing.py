@@ -1,4 +1,4 @@
-"""Sends this member's store to one that repairs its own, whether or not this one leads (ADR 0043).
+"""Sends this member's store to one that repairs its own, whether or not this one leads.
 
 Every store holds only committed entries, so any member's will do if it is of the same history. The
 receiver checks that with `compare_logs`, and then calls `SEND_STORE` or `SHARE_STORE`. Event loop.

@@ -1,4 +1,4 @@
-"""Admits an empty node with `--initial-cluster-state=auto`, and promotes it (ADR 0068).
+"""Admits an empty node with `--initial-cluster-state=auto`, and promotes it.
 
 The node calls under its new id, so the handshake has checked it as it checks any member. Each step
 can be repeated under any leader, and none leaves a record outside the member list. Event loop.

@@ -1,7 +1,9 @@
-"""Decides whether a certificate of the cluster's CA speaks for a peer (ADR 0041). Event loop.
+"""Decides whether a certificate of the cluster's CA speaks for a peer. Event loop.
 
 TLS has verified the chain and the key, and the transport refuses removed members. This module
 checks the names and the dates, and remembers the latest certificate of each peer.
+
+docs/design/members.md has the reasons.
 """
 
 import asyncio

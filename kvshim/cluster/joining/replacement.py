@@ -1,4 +1,4 @@
-"""Decides whether a joining node may take an address, or another member's place (ADR 0026).
+"""Decides whether a joining node may take an address, or another member's place.
 
 Event loop. Refusals are `KvshimError`s, for the operator or the joining node.
 """

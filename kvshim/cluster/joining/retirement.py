@@ -1,4 +1,4 @@
-"""`kvshim remove-node`, also for the only voter: promote, hand over, remove (ADR 0015). Event loop.
+"""`kvshim remove-node`, also for the only voter: promote, hand over, remove. Event loop.
 
 The leader may undo the promotion, so each round looks at the members again.
 """

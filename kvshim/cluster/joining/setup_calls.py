@@ -1,4 +1,4 @@
-"""Gives a member's `kvshim setup` the managed files, and signs its client key (ADR 0072).
+"""Gives a member's `kvshim setup` the managed files, and signs its client key.
 
 Event loop.
 """

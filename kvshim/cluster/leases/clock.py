@@ -1,7 +1,7 @@
 """The time by which leases expire. It stands still while this member cannot take renewals.
 
 That is so while the event loop does not run, and while the log waits for a disk that hangs. The
-clock is never faster than real time, so no lease ends before its promised deadline (ADR 0055).
+clock is never faster than real time, so no lease ends before its promised deadline.
 Event loop.
 """
 

@@ -1,4 +1,4 @@
-"""Which members are lost: down for too long, or in a crash loop (ADR 0015). Pure."""
+"""Which members are lost: down for too long, or in a crash loop. Pure."""
 
 from collections.abc import Iterable
 from collections.abc import Set as AbstractSet

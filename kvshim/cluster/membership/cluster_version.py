@@ -1,6 +1,7 @@
 """The version that the cluster runs at: commands wait for it, and the leader raises it.
 
-`store.apply.versions` lists what each version adds; docs/adr/0016 gives the reasons. Event loop.
+`store.apply.versions` lists what each version adds; docs/design/releases.md gives the reasons.
+Event loop.
 """
 
 import asyncio

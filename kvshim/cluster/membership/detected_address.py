@@ -1,4 +1,4 @@
-"""Peer addresses that kvshim chose itself, and may therefore choose again (ADR 0054).
+"""Peer addresses that kvshim chose itself, and may therefore choose again.
 
 `member.json` records each of them. Any other address was configured, or chosen by a version that
 kept no record, and is never replaced. Only numeric addresses are used, so nothing waits for DNS.

@@ -211,7 +211,7 @@ class LogEndReply:
 LOG_END: Final = MemberCall(
     "log-end", _report(LogEndRequest), _report(LogEndReply), Callers.ANYBODY
 )
-"""For finding the newest data. The caller may have lost its identity (docs/adr/0044)."""
+"""For finding the newest data. The caller may have lost its identity."""
 
 HAS_FORK: Final = MemberCall("has-fork", TEXT, NOTHING)
 """The caller has recorded a fork. The text is its advice, if it has any."""
@@ -250,7 +250,7 @@ class OtherRunReply:
 OTHER_RUN: Final = MemberCall(
     "other-run", _report(OtherRunRequest), _report(OtherRunReply), Callers.ANYBODY
 )
-"""The caller may not use its identity (docs/adr/0056)."""
+"""The caller may not use its identity."""
 
 ACCEPTS_NEWER: Final = MemberCall("accepts-newer", TEXT, NUMBER)
 """1 if the called member serves beside this recovered cluster, otherwise 0. Unknown to 0.8.0."""

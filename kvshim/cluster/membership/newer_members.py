@@ -1,7 +1,7 @@
-"""Finds the voters that were added, or have moved, since this member's list was written (ADR 0054).
+"""Finds the voters that were added, or have moved, since this member's list was written.
 
 The list arrives through the log, but to get the log a member must answer a leader that it may not
-list, or first vote for one. A refill needs the current voters too (ADR 0028). So a member that is
+list, or first vote for one. A refill needs the current voters too. So a member that is
 lost asks for the list at every address that it knows. Event loop.
 """
 

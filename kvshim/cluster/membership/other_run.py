@@ -1,4 +1,4 @@
-"""Tells a refused process what this member knows of the accepted one (ADR 0056). Event loop."""
+"""Tells a refused process what this member knows of the accepted one. Event loop."""
 
 import asyncio
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""The addresses of the names at which this member listens (ADR 0063). Event loop."""
+"""The addresses of the names at which this member listens. Event loop."""
 
 from contextlib import suppress
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Keeps the addresses of members with names across a restart (ADR 0063). Event loop."""
+"""Keeps the addresses of members with names across a restart. Event loop."""
 
 import asyncio
 from collections.abc import Callable, Iterable

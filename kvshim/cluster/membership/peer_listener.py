@@ -1,4 +1,4 @@
-"""Listens for peers, also when this machine's address changes or comes late (ADR 0054).
+"""Listens for peers, also when this machine's address changes or comes late.
 
 Event loop.
 """

@@ -1,4 +1,4 @@
-"""The request and the reply with which a member fetches what `kvshim setup` manages (ADR 0072)."""
+"""The request and the reply with which a member fetches what `kvshim setup` manages."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -70,7 +70,7 @@ class SpareRegistry:
         """As leader, call the absent spares, until cancelled.
 
         Nobody else connects to a spare. If all members that it knew have left or moved, this call
-        gives it an address to ask (ADR 0054).
+        gives it an address to ask.
         """
         while True:
             await self._leadership.wait_until_leading()

@@ -1,7 +1,8 @@
 """Decides where a cluster's newest data is, and says how to continue from it. Pure.
 
 Refusals at start, `status`, `recover` and `import` all take their advice from here.
-`kvshim.recovery.comparison.data_survey` collects the candidates, and docs/adr/0044 has the reasons.
+`kvshim.recovery.comparison.data_survey` collects the candidates, and docs/design/recovery.md has
+the reasons.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

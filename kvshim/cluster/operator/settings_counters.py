@@ -1,4 +1,4 @@
-"""Finds the members that have not fetched the latest change of `kvshim setup` (ADR 0072)."""
+"""Finds the members that have not fetched the latest change of `kvshim setup`."""
 
 from collections.abc import Iterator, Mapping
 

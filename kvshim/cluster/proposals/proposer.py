@@ -2,7 +2,7 @@
 
 A command that the log did not accept waits here for the next leader, or until the log has caught up
 with a burst. An accepted command is proposed again only when the log reports it as lost. An unknown
-outcome is etcd's timeout error and not a retry (ADR 0055). Event loop.
+outcome is etcd's timeout error and not a retry. Event loop.
 
 The log has its own queue for commands that a leader refuses later (`raft.proposal_retries`). It
 cannot replace this one, which drops the commands of clients that have disconnected or timed out.

@@ -1,1 +1,4 @@
-"""Two voters, of which the backup destination lets one continue alone (docs/adr/0052)."""
+"""Two voters, of which the backup destination lets one continue alone.
+
+docs/design/members.md has the reasons.
+"""

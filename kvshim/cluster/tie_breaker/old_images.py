@@ -1,4 +1,4 @@
-"""A disk image from when its node was the only voter concedes to the pair's winner (ADR 0056).
+"""A disk image from when its node was the only voter concedes to the pair's winner.
 
 Opening a ballot takes both voters. So of two histories, the one whose ballots changed later has
 a membership that the other lacks, however much either has written or compacted. Event loop.

@@ -1,4 +1,4 @@
-"""Decides how many free pages stay in the store's file (docs/adr/0047).
+"""Decides how many free pages stay in the store's file.
 
 Returning a page to the disk moves another one, and the next writes need most of what a compaction
 has freed. Event loop.

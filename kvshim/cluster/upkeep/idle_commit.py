@@ -16,7 +16,7 @@ from kvshim.store.mvcc.store import Store
 
 SAVE_COMMIT_SECONDS: Final = 30.0
 """While a transaction stays open, the log saves its commit index this often. After a crash, a
-member defends only writes that it knows to be committed against another history (docs/adr/0056).
+member defends only writes that it knows to be committed against another history.
 """
 
 _EARLY_SECONDS_MAX: Final = 0.1

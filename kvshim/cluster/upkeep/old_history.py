@@ -1,4 +1,4 @@
-"""Decides how far a store at its quota compacts by itself (docs/adr/0058). Pure."""
+"""Decides how far a store at its quota compacts by itself. Pure."""
 
 from collections import deque
 from typing import Final

@@ -1,7 +1,7 @@
 """The reserve above the quota: old history goes first, and then only the runaway is refused.
 
 Each member decides by its own store before it proposes, and keeps nothing on disk, so a restart or
-a new leader changes nothing (docs/adr/0058). Below 80 % of the quota it reads nothing. Event loop.
+a new leader changes nothing. Below 80 % of the quota it reads nothing. Event loop.
 """
 
 import asyncio

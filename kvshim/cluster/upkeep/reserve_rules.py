@@ -1,6 +1,8 @@
-"""Which writes pass in the reserve above the quota, and on a nearly full disk (docs/adr/0058).
+"""Which writes pass in the reserve above the quota, and on a nearly full disk.
 
 The rules see keys and lengths, never an object. Pure.
+
+docs/design/store.md has the reasons.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""The commands that carry out a plan, and the files that they read. ADR 0046 has the reasons."""
+"""The commands that carry out a plan, and the files that they read."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field

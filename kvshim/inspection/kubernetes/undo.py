@@ -1,6 +1,6 @@
 """Decides which objects of an incident come back, and says why.
 
-docs/adr/0046-undo-an-incident.md has the rules.
+docs/design/inspection.md has the rules.
 """
 
 from collections.abc import Collection, Iterable, Mapping

@@ -1,4 +1,4 @@
-"""`kvshim join --replace-cluster` names the clusters that a restore has set aside (ADR 0075)."""
+"""`kvshim join --replace-cluster` names the clusters that a restore has set aside."""
 
 import re
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""The state of this machine, from its service, its data and its distribution (ADR 0072)."""
+"""The state of this machine, from its service, its data and its distribution."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -114,7 +114,7 @@ def is_node_of_setup() -> bool:
 
 
 def can_guide_restore() -> bool:
-    """Does `kvshim restore` work without --data-dir here (ADR 0075)?"""
+    """Does `kvshim restore` work without --data-dir here?"""
     return service_state.has_systemd() and (is_node_of_setup() or _is_bare())
 
 

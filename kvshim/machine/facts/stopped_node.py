@@ -1,6 +1,6 @@
 """What `kvshim status` says if no node runs: the likely cause first.
 
-It takes no lock and opens no database, since that would stop a node that is starting (ADR 0044).
+It takes no lock and opens no database, since that would stop a node that is starting.
 """
 
 from contextlib import suppress

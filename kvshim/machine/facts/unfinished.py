@@ -1,4 +1,4 @@
-"""Whether a procedure is running on this machine, or was interrupted (ADR 0079).
+"""Whether a procedure is running on this machine, or was interrupted.
 
 The note only tells the operator what to run. No procedure takes its next step from it.
 """

@@ -1,4 +1,4 @@
-"""`kvshim join --replace-cluster`: sets aside this machine's part of that cluster (ADR 0075)."""
+"""`kvshim join --replace-cluster`: sets aside this machine's part of that cluster."""
 
 from collections.abc import Collection
 from contextlib import closing, suppress

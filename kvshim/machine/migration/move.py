@@ -1,6 +1,8 @@
-"""The steps with which `kvshim setup` moves a single server (ADR 0076).
+"""The steps with which `kvshim setup` moves a single server.
 
 The distribution's settings are the only record: until they name kvshim, the old store counts.
+
+docs/design/machine.md has the reasons.
 """
 
 import time

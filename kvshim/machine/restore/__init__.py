@@ -1,1 +1,4 @@
-"""`kvshim restore` of backups: the choice, the preview, and the guided procedure (ADR 0075)."""
+"""`kvshim restore` of backups: the choice, the preview, and the guided procedure.
+
+docs/design/machine.md has the reasons.
+"""

@@ -1,4 +1,7 @@
-"""A guided restore: the dry run, a question, the stop, the swap and `setup` (ADR 0075)."""
+"""A guided restore: the dry run, a question, the stop, the swap and `setup`.
+
+docs/design/machine.md has the reasons.
+"""
 
 import os
 from collections.abc import Sequence

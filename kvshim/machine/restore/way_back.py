@@ -1,4 +1,4 @@
-"""After a guided restore: how to take it back, and how to delete what it has kept (ADR 0075).
+"""After a guided restore: how to take it back, and how to delete what it has kept.
 
 It reads only the kept folders and the service's destination, so it also knows the cluster that an
 interrupted restore has replaced.

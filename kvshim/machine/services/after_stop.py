@@ -1,4 +1,7 @@
-"""Restarts a K3s whose member stays down. `hook_drop_ins` has its timer (ADR 0074)."""
+"""Restarts a K3s whose member stays down. `hook_drop_ins` has its timer.
+
+docs/design/machine.md has the reasons.
+"""
 
 import socket
 import time

@@ -1,4 +1,4 @@
-"""Guards the time in which a procedure has stopped Kubernetes or its store (ADR 0079).
+"""Guards the time in which a procedure has stopped Kubernetes or its store.
 
 A procedure checks and asks first, and then enters `guarded`. Inside:
 
@@ -10,6 +10,8 @@ A procedure checks and asks first, and then enters `guarded`. Inside:
 - A lock refuses a second procedure.
 
 A procedure that is passed a `ProcedureGuard` continues inside it. Needs root.
+
+docs/design/machine.md has the reasons.
 """
 
 import fcntl

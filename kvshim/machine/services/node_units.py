@@ -1,4 +1,4 @@
-"""Stops this machine's kvshim and K3s for a restore, and starts K3s after it (ADR 0075)."""
+"""Stops this machine's kvshim and K3s for a restore, and starts K3s after it."""
 
 import time
 from functools import partial

@@ -443,5 +443,5 @@ def _drop_in_sections(data_dir: Path, user: str, backup_to: str) -> Iterator[str
     folder = BackupUrl(backup_to).written_path
     if f"{folder}/".startswith(_PROTECTED):
         yield f"ReadWritePaths=-{quoted(folder)}\n"
-    elif folder.is_absolute():  # systemd would hang with a share in ReadWritePaths= (ADR 0053)
+    elif folder.is_absolute():  # systemd would hang with a share in ReadWritePaths=
         yield "ProtectSystem=full\n"

@@ -1,4 +1,4 @@
-"""Keeps `setup` and `install-service` from saving settings that drop a protection (ADR 0078)."""
+"""Keeps `setup` and `install-service` from saving settings that drop a protection."""
 
 import os
 from collections.abc import Mapping, Sequence

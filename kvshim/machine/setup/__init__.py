@@ -1,1 +1,4 @@
-"""`kvshim setup`, and the part of `kvshim join` that follows it (ADR 0072)."""
+"""`kvshim setup`, and the part of `kvshim join` that follows it.
+
+docs/design/machine.md has the reasons.
+"""

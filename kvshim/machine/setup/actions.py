@@ -1,4 +1,4 @@
-"""What `kvshim setup` and a join do in each state of the machine (ADR 0072). Pure."""
+"""What `kvshim setup` and a join do in each state of the machine. Pure."""
 
 from enum import Enum, auto
 from typing import Final, NamedTuple
@@ -18,7 +18,7 @@ class SetupAction(Enum):
     CHANGE = auto()
     """Fetch what this member has missed, and then change what is given."""
     MOVE = auto()
-    """Move a single server's cluster in, if the user agrees (ADR 0076). Refuse any other."""
+    """Move a single server's cluster in, if the user agrees. Refuse any other."""
     JOIN = auto()
     JOIN_IF_OWN_DATA = auto()
     """Refuse a clone and another cluster's data, or else continue an earlier join."""

@@ -1,4 +1,4 @@
-"""`kvshim setup` on a single server that has its own store: asks, and reports (ADR 0076)."""
+"""`kvshim setup` on a single server that has its own store: asks, and reports."""
 
 import time
 from collections.abc import Iterator

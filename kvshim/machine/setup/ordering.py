@@ -1,5 +1,5 @@
 """Keeps the members' settings in order: a fetch never goes backwards, and a change starts from the
-newest ones (ADR 0072).
+newest ones.
 """
 
 from collections.abc import Collection, Mapping

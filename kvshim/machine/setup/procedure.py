@@ -1,4 +1,4 @@
-"""The procedure of `kvshim setup`: it plans first, and then changes the machine (ADR 0072)."""
+"""The procedure of `kvshim setup`: it plans first, and then changes the machine."""
 
 import platform
 from collections.abc import Mapping

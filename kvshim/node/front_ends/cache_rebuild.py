@@ -1,4 +1,4 @@
-"""Chooses what replaces a front end's unusable cache, before that is removed (ADR 0025).
+"""Chooses what replaces a front end's unusable cache, before that is removed.
 
 In this order: a snapshot that passes its check; the cache itself, or else the newest snapshot, if
 only values are damaged in it. Otherwise the start is refused. Event loop, while the node starts.

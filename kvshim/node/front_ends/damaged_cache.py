@@ -1,4 +1,4 @@
-"""A front end whose start found no intact cache: it serves what it can read (ADR 0025).
+"""A front end whose start found no intact cache: it serves what it can read.
 
 Like a member without a source, it fails only the requests that need a damaged value. It takes no
 snapshot, and no part in comparisons. Event loop; damage may be found on any thread.

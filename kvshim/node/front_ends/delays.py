@@ -1,7 +1,7 @@
 """How long a front end keeps work waiting, and how much of that it tolerates in a writer.
 
-The numbers are those of a Raft leader (`raft.stalls`); ADR 0064 has the reasons. No clock and no
-I/O. One thread writes, and any may read the attributes.
+The numbers are those of a Raft leader (`raft.stalls`); docs/design/front-ends.md has the reasons.
+No clock and no I/O. One thread writes, and any may read the attributes.
 """
 
 from collections import deque

@@ -1,7 +1,9 @@
-"""A front end takes over from a writer whose disk holds up the others (ADR 0064).
+"""A front end takes over from a writer whose disk holds up the others.
 
 Each heartbeat probes the event loop and apply, either of which may wait for the cache's disk, and
 puts the result into this front end's row. The thread "pglog-monitor".
+
+docs/design/front-ends.md has the reasons.
 """
 
 import threading

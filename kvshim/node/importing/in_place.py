@@ -1,4 +1,4 @@
-"""Converts etcd's folder `member` within its data directory, for a start or a command (ADR 0062).
+"""Converts etcd's folder `member` within its data directory, for a start or a command.
 
 The folder is renamed last. Until then no version of kvshim serves, and etcd still has its data, so
 an interrupted conversion is simply repeated. Blocks.

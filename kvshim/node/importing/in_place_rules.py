@@ -1,4 +1,4 @@
-"""Who may convert etcd's folder in a data directory, and the steps of a refusal (ADR 0062). Pure.
+"""Who may convert etcd's folder in a data directory, and the steps of a refusal. Pure.
 
 1. A start converts only a restored folder, of a node that is certainly alone.
 2. Otherwise only `restore --replace` replaces kvshim's data.

@@ -1,1 +1,4 @@
-"""A node whose data is provably outdated waits for the operator (ADR 0077). Event loop."""
+"""A node whose data is provably outdated waits for the operator. Event loop.
+
+docs/design/recovery.md has the reasons.
+"""

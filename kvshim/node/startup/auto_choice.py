@@ -1,4 +1,4 @@
-"""What a node with `--initial-cluster-state=auto` makes of its peers' answers (ADR 0068). Pure."""
+"""What a node with `--initial-cluster-state=auto` makes of its peers' answers. Pure."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""`--initial-cluster-state=auto`: a node without data joins, bootstraps or waits (ADR 0068).
+"""`--initial-cluster-state=auto`: a node without data joins, bootstraps or waits.
 
 It asks all listed peers in rounds, and acts only on the answers of one round. Event loop.
 """

@@ -1,4 +1,4 @@
-"""Refuses a new cluster or new settings that drop a protection which was asked for (ADR 0078)."""
+"""Refuses a new cluster or new settings that drop a protection which was asked for."""
 
 from collections.abc import Collection
 

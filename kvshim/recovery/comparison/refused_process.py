@@ -1,4 +1,4 @@
-"""Keeps a refused process of a member stopped, unless the members prove it right (ADR 0056).
+"""Keeps a refused process of a member stopped, unless the members prove it right.
 
 It asks them as an outsider, so it neither votes nor serves. Blocks; the data directory is locked.
 """

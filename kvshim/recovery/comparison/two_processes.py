@@ -1,6 +1,8 @@
-"""Judges what the members say of a refused process and of the accepted one (ADR 0056). Pure.
+"""Judges what the members say of a refused process and of the accepted one. Pure.
 
 The order in which the two connected says nothing about their data.
+
+docs/design/recovery.md has the reasons.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""`kvshim join --replace` prepares a machine to replace a member (ADR 0026). Event loop.
+"""`kvshim join --replace` prepares a machine to replace a member. Event loop.
 
 The old member's files may be in any state. They are moved to `<data-dir>/backups`, and never
 deleted. The caller has locked the directory.

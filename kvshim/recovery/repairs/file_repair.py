@@ -1,4 +1,4 @@
-"""Rebuilds a member's damaged JSON files and certificates at a start (ADR 0026).
+"""Rebuilds a member's damaged JSON files and certificates at a start.
 
 The log says whose they are. What cannot be rebuilt stays as it is, and whoever reads it next
 refuses the start. Used by the thread that starts the node, while the directory is locked.

@@ -1,4 +1,4 @@
-"""Repairs and reports a log that is damaged, was rolled back, or ends in a torn write (ADR 0028).
+"""Repairs and reports a log that is damaged, was rolled back, or ends in a torn write.
 
 `directory.start_check` decides whether a start may repair a log; `kvshim recover` does on
 request. The calling thread owns everything, and has the data directory locked.

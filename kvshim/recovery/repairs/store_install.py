@@ -1,4 +1,4 @@
-"""Decides whether only a member's store is unusable, and replaces it with a copy (ADR 0043).
+"""Decides whether only a member's store is unusable, and replaces it with a copy.
 
 The transaction in which the log names the copy is the commit point. Before it a start finds the
 same damage again; after it, an ordinary member. Blocks; the caller has the directory locked.

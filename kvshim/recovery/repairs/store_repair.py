@@ -1,7 +1,7 @@
 """Replaces an unusable store at a start: from another member, the backups, or its own rows.
 
-Raft does not run meanwhile, and the log and the store are unchanged until a copy is verified
-(ADR 0043). Event loop.
+Raft does not run meanwhile, and the log and the store are unchanged until a copy is verified. Event
+loop.
 """
 
 import asyncio

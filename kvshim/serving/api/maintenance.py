@@ -175,7 +175,7 @@ class MaintenanceService:
         return rpc_pb2.MoveLeaderResponse()
 
     async def downgrade(self, request: rpc_pb2.DowngradeRequest, _call: Call) -> Reply:
-        """Refuse every target: a cluster cannot go back to a lower version (docs/adr/0016).
+        """Refuse every target: a cluster cannot go back to a lower version.
 
         There is never a downgrade to cancel, and etcd answers that with success.
         """

@@ -1,4 +1,4 @@
-"""How long the cluster keeps backups. Reads on any snapshot; docs/adr/0031.
+"""How long the cluster keeps backups. Reads on any snapshot.
 
 Each member publishes its explicit flags, and `apply.members` stores the longest of each whenever
 the members change. That value stays in force when no member has the flag any more.

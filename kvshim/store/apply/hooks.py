@@ -38,7 +38,7 @@ class ApplyHooks:
     """Called when the store is damaged. Returns True to wait for a replacement, False to stop."""
     may_withhold: Callable[[DamagedRow], bool]
     """Called before that for a damaged row. Returns True if no replacement will come: a command
-    is then applied if its effect is known without the value (ADR 0008)."""
+    is then applied if its effect is known without the value."""
     is_damaged: Callable[[], bool]
     """Returns whether the store in use is known to be damaged."""
     on_fatal: Callable[[BaseException], None]

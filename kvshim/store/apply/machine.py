@@ -7,7 +7,7 @@ store gets a slice of time for compaction and checkpoints. An installed snapshot
 between two batches.
 
 While the apply thread is idle, the log's caller applies short batches, be it the log's own thread
-or the event loop: waking another thread costs a tenth of a write's CPU (ADR 0051). Where syncing
+or the event loop: waking another thread costs a tenth of a write's CPU. Where syncing
 takes longer than applying, both run side by side on two threads. `ApplyState` says who writes.
 
 A store that is damaged, or differs from the others', is replaced too. Applying is held, new entries

@@ -1,6 +1,6 @@
 """The stored values that decide the effect of a write: those that it compares or keeps.
 
-Apply may be unable to get past such a write if one of them is damaged (ADR 0008). Any thread.
+Apply may be unable to get past such a write if one of them is damaged. Any thread.
 """
 
 from kvshim.base.requests import Compare, Operation, Put, Txn

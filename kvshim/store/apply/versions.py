@@ -3,7 +3,7 @@
 Apply thread; any thread for the table. A member stops at an unknown command, so a new kind waits
 until every member knows it. The leader raises the cluster's version through the log once all
 members have announced support, and every proposer respects `LEAST_VERSIONS`. The version is kv.db's
-`user_version`, so a snapshot carries it and an older binary refuses the file. docs/adr/0016.
+`user_version`, so a snapshot carries it and an older binary refuses the file.
 """
 
 from collections.abc import Mapping

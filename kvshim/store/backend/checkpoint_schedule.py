@@ -1,4 +1,4 @@
-"""Decides when the store is synced, and whether that takes a checkpoint (docs/adr/0038).
+"""Decides when the store is synced, and whether that takes a checkpoint.
 
 A checkpoint copies nearly the same pages after five minutes of a light load as after one, and the
 next compaction changes many of them again. So while a start would have little to replay, and the

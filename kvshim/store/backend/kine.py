@@ -2,7 +2,7 @@
 
 The newest row of a name is the present one. An index finds those rows without reading the history,
 which can be a thousand times as large. But a stale page of that index gives an old value or a
-deleted key without any error, so one index alone is never trusted (ADR 0048).
+deleted key without any error, so one index alone is never trusted.
 
 The database is opened read-only. The calling thread owns the connection.
 """

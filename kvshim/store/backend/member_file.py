@@ -97,7 +97,7 @@ class WaitReason(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class WaitNote:
-    """The proof that a node's data is outdated (docs/adr/0077)."""
+    """The proof that a node's data is outdated."""
 
     kind: WaitReason = field(default=WaitReason.NONE, metadata={"key": "outdated"})
     finding: str = field(default="", metadata={"key": "outdated_finding"})

@@ -1,4 +1,4 @@
-"""SQLite's check of the pages, with a reader that goes ahead of it (docs/adr/0066).
+"""SQLite's check of the pages, with a reader that goes ahead of it.
 
 SQLite walks a tree from its last page to its first. The kernel reads ahead only forwards, so each
 page would be a request to the disk. A second connection therefore reads `history` in runs, the last

@@ -4,8 +4,8 @@
 its value stored once. `kv` is the live keyspace in key order, without values: it names each key's
 newest version. A *life* of a key runs from a creation to the deletion that ends it, and is named by
 the id of its first version. `ended` holds the lives that are over but not compacted. Together with
-`kv` it lists every key that was alive at a readable revision. docs/adr/0002 and 0003 have the
-figures.
+`kv` it lists every key that was alive at a readable revision. docs/design/store.md has the
+reasons.
 
 `head`, `value` and `tail` laid end to end are the encoded pair, framed as field 2 of a message,
 which is where RangeResponse, PutResponse and Event all have it; `crc` is their CRC-32C. A person
@@ -77,7 +77,7 @@ CREATE_TABLES: Final = (
     # The table has one row, so that the first statement of a snapshot reads all of it. compacted:
     # the last revision whose physical compaction has finished. Versions that one with an id below
     # compact_cursor replaced may be gone. compact_target is above compacted only in a store that
-    # a release before 0.9.0 wrote or copied (docs/adr/0047).
+    # a release before 0.9.0 wrote or copied.
     """CREATE TABLE state (
         one INTEGER PRIMARY KEY CHECK (one = 1),
         revision INTEGER NOT NULL,

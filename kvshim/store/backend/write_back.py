@@ -1,7 +1,7 @@
 """Sends a checkpoint's pages to the disk a few at a time, before SQLite syncs them.
 
 A sync queues all of them at once, and the log's next sync waits for the last one. This makes
-nothing durable, and replaces no sync (docs/adr/0065). For the thread that runs the checkpoint.
+nothing durable, and replaces no sync. For the thread that runs the checkpoint.
 """
 
 import ctypes

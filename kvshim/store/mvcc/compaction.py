@@ -4,11 +4,11 @@ C is the compact revision: reads do not see what is dead there. A sweep over the
 versions that were replaced up to C, and the tombstones below C. A tombstone at C stays, because a
 watch from C still gets that DELETE. The sweep goes by id, so that a page is written about once, and
 a life loses its oldest versions first. It waits while a revision below C is retained, and begins
-again after a restart (docs/adr/0047).
+again after a restart.
 
 Before the sweep, the versions that it will compact are hashed, as in etcd. There is no hash after a
 crash, or if a newer compaction began first, also as in etcd. Nor is there one of a large store,
-whose sweep visits only the versions that the index names (docs/adr/0065). Apply thread.
+whose sweep visits only the versions that the index names. Apply thread.
 """
 
 import json

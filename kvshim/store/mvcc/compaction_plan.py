@@ -1,7 +1,7 @@
 """What a compaction learns without reading the history: the data's size, and what may be dead.
 
 Both work in steps, between the writer's batches. They only save work, so on damage they give the
-answer that makes the compaction read everything (docs/adr/0065). Apply thread.
+answer that makes the compaction read everything. Apply thread.
 """
 
 import json

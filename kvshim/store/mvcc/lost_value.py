@@ -1,4 +1,4 @@
-"""What the checksum of a damaged row still tells about its value (ADR 0008). Pure.
+"""What the checksum of a damaged row still tells about its value. Pure.
 
 Either the stored bytes or the checksum are intact: the key lies between them, and it has matched.
 """

@@ -1,9 +1,9 @@
 """The first revision of a store that has gone back in time. Any thread.
 
-One rule serves restore, import, recover and front ends; docs/adr/0032 has the reasons. Each date
-has a revision, which rises by `REVISIONS_PER_SECOND`, and a store starts at that of the present.
-A cluster that writes no faster stays below the revision of the date. So a later start is above all
-of its revisions, even if the source is older than that cluster and knows nothing of it.
+One rule serves restore, import, recover and front ends; docs/design/backups.md has the reasons.
+Each date has a revision, which rises by `REVISIONS_PER_SECOND`, and a store starts at that of the
+present. A cluster that writes no faster stays below the revision of the date. So a later start is
+above all of its revisions, even if the source is older than that cluster and knows nothing of it.
 """
 
 from typing import Final

@@ -1,7 +1,9 @@
-"""Verifies the rows that a read returns (ADR 0008). Pure.
+"""Verifies the rows that a read returns. Pure.
 
 A row has the columns of `statements.GET_LIVE_ROW`. Damage can give a column any type, and a version
 that is missing has NULL in them.
+
+docs/design/repair.md has the reasons.
 """
 
 from typing import Final

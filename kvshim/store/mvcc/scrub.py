@@ -3,9 +3,9 @@
 SQLite checks the pages and its own indexes, in one long read. The other steps are short reads of
 bounded size, and each holds within its snapshot, so writes and compactions may run between them.
 A large store's rows are checked during the long read, which passes their pages anyway; the short
-reads then follow only to name the damage (docs/adr/0066).
+reads then follow only to name the damage.
 
-A mismatch means that a disk changed or lost what was written (docs/adr/0011). One thread at a time.
+A mismatch means that a disk changed or lost what was written. One thread at a time.
 """
 
 from collections.abc import Callable, Iterator, Sequence

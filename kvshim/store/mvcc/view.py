@@ -2,7 +2,7 @@
 
 A `ReadView` belongs to the thread that opened it and ends with its `with` block. The batch and the
 transaction of the writer are views too, and also see what they have written. Every read of keys
-verifies the rows that it returns, and raises `DamagedRow` (ADR 0008).
+verifies the rows that it returns, and raises `DamagedRow`.
 """
 
 import json

@@ -1,1 +1,4 @@
-"""Builds a new store from the readable rows of a damaged one (docs/adr/0060)."""
+"""Builds a new store from the readable rows of a damaged one.
+
+docs/design/repair.md has the reasons.
+"""

@@ -1,8 +1,10 @@
-"""Progress notifications that follow a linearizable read (ADR 0073). Event loop.
+"""Progress notifications that follow a linearizable read. Event loop.
 
 Before kube-apiserver answers from its cache, it gets the key `/registry/pods` to learn the
 revision, and waits until its watch of `/registry/pods/` has reached that. This tells the watch at
 once. This module chooses the watchers and the moment; their streams decide what is safe to send.
+
+docs/design/serving.md has the reasons.
 """
 
 from typing import Final

@@ -1,4 +1,4 @@
-"""Progress notifications that follow a client's progress request (ADR 0073). Event loop.
+"""Progress notifications that follow a client's progress request. Event loop.
 
 After a request, kube-apiserver makes no other for 100 ms. If one of its reads finds a newer
 revision at another member meanwhile, only a notification ends that read's wait. This module chooses

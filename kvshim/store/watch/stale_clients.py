@@ -1,4 +1,4 @@
-"""Recognizes the watches that resume with what a damaged store has served (ADR 0008). Event loop.
+"""Recognizes the watches that resume with what a damaged store has served. Event loop.
 
 On an idle store, a client that has listed again starts at the same revision as before. So each
 client is told only once for each range.

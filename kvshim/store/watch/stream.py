@@ -28,7 +28,7 @@ READ_TO_REQUEST_SECONDS: Final = 0.05
 """A progress request this soon after a read is taken to be for that read."""
 
 ONE_ENDPOINT_REQUESTS: Final = 5
-"""So many such requests in a row show that the client reads only here (ADR 0073)."""
+"""So many such requests in a row show that the client reads only here."""
 
 REQUESTS_AFTER_WRONG_GUESS: Final = 100
 """It takes this many for a client that seemed to read only here, and then did not."""

@@ -1,4 +1,4 @@
-"""A member that starts on an old copy of its disk (ADR 0028)."""
+"""A member that starts on an old copy of its disk."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""A start with a log that is older than the member's other files (ADR 0028)."""
+"""A start with a log that is older than the member's other files."""
 
 import shutil
 from pathlib import Path

@@ -164,7 +164,7 @@ def assert_nothing_unnamed(original: Original, outcome: Outcome) -> None:
 
 
 def has_one_misnumbered_version(old: Contents, new: Contents) -> bool:
-    """A limit of ADR 0060: no checksum covers a sub-revision, and `kv` names no old version."""
+    """A known limit: no checksum covers a sub-revision, and `kv` names no old version."""
     (old_hash, old_rows), (new_hash, new_rows) = old.history, new.history
     lost, gained = set(old_rows) - set(new_rows), set(new_rows) - set(old_rows)
     if old_hash != new_hash or len(lost) != 1 or len(gained) != 1:
@@ -237,7 +237,7 @@ def test_damaged_page_costs_at_most_its_keys(tmp_path, seed, *, page_bytes, keys
     "cases", [pytest.param(30, marks=pytest.mark.long), pytest.param(600, marks=NIGHTLY)]
 )
 def test_several_damaged_pages_change_no_key_unnamed(tmp_path, seed, cases):
-    """Any number of dead pages, or a dead one and an outdated one. ADR 0060 has the limits."""
+    """Any number of dead pages, or a dead one and an outdated one."""
     rng, size = random.Random(seed), 1024
     original = busy_store(Original(tmp_path, size), rng, keys=70, tail=10)
     trees = dict(original.query("SELECT pgoffset, name FROM dbstat"))

@@ -142,7 +142,7 @@ GRANTED_WHILE_LAGGING: dict[MemberCall[Any, Any], Ask] = {
     calls.SHARE_STORE: any_store,
     calls.INTACT_VERSIONS: versions_of_keys,
 }
-"""Grants that must work without a quorum, since damaged members heal by them (ADR 0043).
+"""Grants that must work without a quorum, since damaged members heal by them.
 
 A store that lacks the removal holds only what was written while the caller was a member.
 """

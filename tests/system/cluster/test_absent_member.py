@@ -1,4 +1,4 @@
-"""A member finds its cluster again, whoever joined, left or leads since it last ran (ADR 0054)."""
+"""A member finds its cluster again, whoever joined, left or leads since it last ran."""
 
 from pathlib import Path
 

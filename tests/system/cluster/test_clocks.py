@@ -1,4 +1,4 @@
-"""Real members with wrong clocks (ADR 0041)."""
+"""Real members with wrong clocks."""
 
 import re
 import shutil

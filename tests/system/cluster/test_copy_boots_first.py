@@ -1,4 +1,4 @@
-"""An old copy of a member's machine boots before the real one, with another address (ADR 0056)."""
+"""An old copy of a member's machine boots before the real one, with another address."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""Machines whose address changes, as by DHCP, each in a network namespace (ADR 0054)."""
+"""Machines whose address changes, as by DHCP, each in a network namespace."""
 
 import re
 import shlex

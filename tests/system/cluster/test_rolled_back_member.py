@@ -1,4 +1,4 @@
-"""Real members that start on an old image of their disk (ADR 0028)."""
+"""Real members that start on an old image of their disk."""
 
 import re
 import shutil

@@ -86,7 +86,7 @@ def _bad_page(fleet: Fleet) -> list[Service]:
 
 
 def _changed_value(fleet: Fleet) -> list[Service]:
-    """A value changes on the disk. Nobody reads it but the scrub (ADR 0008)."""
+    """A value changes on the disk. Nobody reads it but the scrub."""
     value = min(fleet.ledger.acknowledged).upper()
 
     def damage(node: Service) -> None:

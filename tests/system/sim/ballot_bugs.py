@@ -1,4 +1,4 @@
-"""Planted bugs: each removes one rule for ballots from the Raft core (ADR 0052)."""
+"""Planted bugs: each removes one rule for ballots from the Raft core."""
 
 from collections.abc import Callable
 from dataclasses import replace

@@ -364,7 +364,7 @@ BUGS = (
     ),
     Bug(
         "request votes before the term is persisted",
-        "ADR 0007",
+        "docs/design/log.md",
         request_votes_before_persisting,
         "leader append-only",
         first_seed=1957,
@@ -443,7 +443,7 @@ BUGS = (
     ),
     Bug(
         "record the store's generation after the snapshot",
-        "ADR 0007",
+        "docs/design/log.md",
         generation_after_the_snapshot,
         "InvariantBroken: entry .* was applied",
         Profile.MIXED,

@@ -1,4 +1,4 @@
-"""A run in which disks are rolled back, logs are damaged and stores are lost (ADR 0028).
+"""A run in which disks are rolled back, logs are damaged and stores are lost.
 
 Up to two members are damaged at once, and lose their power during the repair. The core is the
 production one; what a start does to the files is modelled.

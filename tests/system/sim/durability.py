@@ -86,7 +86,7 @@ def _promise_of(m: msg.Message, r: Replica) -> Promise | None:
             # replaced its entries in the same transaction. It counts no votes in this term.
             return Promise(vote=m.sender)
         case msg.VoteRequest():
-            return Promise(m.sender, m.last_index, m.last_term)  # ADR 0007
+            return Promise(m.sender, m.last_index, m.last_term)  # docs/design/log.md
         case msg.VoteResponse():
             return Promise(vote=m.to if m.granted else None)
         case msg.AppendRejected():

@@ -1,4 +1,4 @@
-"""A run in which any members get older images of their disks, without a sign of it (ADR 0056).
+"""A run in which any members get older images of their disks, without a sign of it.
 
 Raft's guarantees end there. What remains is checked: no store mixes two histories or loses a write,
 and a member that has recorded a fork changes and serves nothing. Logs are compacted only after the

@@ -1,4 +1,4 @@
-"""Runs in which the cluster is mostly a pair with a tie-breaker (ADR 0052).
+"""Runs in which the cluster is mostly a pair with a tie-breaker.
 
 The core, `issue` and `claim` are the production ones. When to claim and renew is modelled, and is
 reckless while the failures last, since safety must not depend on it. After the failures each voter

@@ -201,7 +201,7 @@ class Simulation:
         self.failures.mend()
 
     def _awaits_leader_that_gave_way(self) -> bool:
-        """It campaigns late by design (ADR 0040), even if no other member can win."""
+        """It campaigns late by design, even if no other member can win."""
         running = [member for member in self.members.values() if member.up]
         return self.failures.leader() is None and any(m.replica.gave_way for m in running)
 

@@ -1,4 +1,4 @@
-"""Each rule for ballots in the Raft core, with a short run that fails without it (ADR 0052)."""
+"""Each rule for ballots in the Raft core, with a short run that fails without it."""
 
 from raft.core import Membership
 from raft.core.types import UNKNOWN_TERM

@@ -1,4 +1,4 @@
-"""No command is applied twice while leaders change under many writes (ADR 0055).
+"""No command is applied twice while leaders change under many writes.
 
 The runs use the production code from the proposer down. Messages are lost, late and repeated,
 former leaders are elected again, and members miss entries until they need a snapshot.

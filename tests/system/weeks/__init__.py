@@ -1,1 +1,1 @@
-"""Random bad weeks on the real program: see README.md, and ADR 0057."""
+"""Random bad weeks on the real program: see README.md, and docs/design/releases.md."""

@@ -50,7 +50,7 @@ UNSAFE = (
 
 
 class Limit(StrEnum):
-    """The table in docs/limits.md#where-kvshim-promises-less. A new one needs an ADR."""
+    """The table in docs/limits.md#where-kvshim-promises-less. A new one needs its reason."""
 
     LOST_MAJORITY = "lost-majority"
     ROLLBACK = "rollback"

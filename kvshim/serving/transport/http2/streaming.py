@@ -1,7 +1,7 @@
 """Sends the parts of an answer from a generator to a stream. Event loop only.
 
 This file is interpreted even where its package is compiled: compiled code must not await in
-`finally` (docs/adr/0020-compiled.md), and a generator that is left halfway has to be closed.
+`finally`, and a generator that is left halfway has to be closed.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable

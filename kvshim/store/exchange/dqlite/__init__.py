@@ -1,1 +1,4 @@
-"""Turns Dqlite's directory or a `microk8s dbctl` backup into kine's SQLite file (ADR 0049)."""
+"""Turns Dqlite's directory or a `microk8s dbctl` backup into kine's SQLite file.
+
+docs/design/importing.md has the reasons.
+"""
