@@ -121,9 +121,13 @@ def complete(
     for lines in filter(None, (to_keep, next_steps, for_others, problems)):
         guard.say("", *lines)
     guard.say("")
-    expected = [StatusCode.UNFINISHED, *[StatusCode.OWN_STORE] * host.awaits_microk8s_join]
+    ending = {StatusCode.OWN_STORE: host.awaits_microk8s_join, StatusCode.K3S_TOKEN: k3s.will_ask}
     return checks.verdict(
-        guard, config, expected, has_failed=bool(problems), awaits_others=bool(for_others)
+        guard,
+        config,
+        [StatusCode.UNFINISHED, *filter(ending.get, ending)],
+        has_failed=bool(problems),
+        awaits_others=bool(for_others),
     )
 
 
@@ -155,8 +159,8 @@ def _install_lines(
     is_empty = is_alone and status.view.revision == _EMPTY_REVISION
     yield from target.notes()
     lines = partial(target.install_lines, config, is_empty=is_empty)
-    if k3s.lacks_token and guard.can_ask_afterwards:  # they depend on the answer
-        guard.afterwards.append(lambda dialog: dialog.say(*lines()))
+    if k3s.will_ask:  # they depend on the answer
+        guard.afterwards.append(lambda dialog: None if k3s.lacks_token else dialog.say(*lines()))
     else:
         yield from lines()
     if k3s.awaits_rotation:

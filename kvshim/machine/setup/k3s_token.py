@@ -47,6 +47,8 @@ class K3sPreparation:
 
     problems: list[str] = field(default_factory=list)
     lacks_token: bool = False
+    will_ask: bool = False
+    """For the token, once the guard has ended."""
     awaits_rotation: bool = False
     """K3s is not installed yet, so its hook will finish the restore."""
 
@@ -59,10 +61,13 @@ def prepare_k3s(guard: ProcedureGuard, kind: SetupFor, *, is_serving: bool) -> K
             return left
         starts = exists(unfinished.RESTORE) and tokens.k3s.has_run
         if is_serving:
-            bootstrap = _give_token(guard, tokens)
+            with K3sStore.of(tokens.k3s) as store:
+                bootstrap = store.bootstrap()
             left.lacks_token = bool(bootstrap.token_hash) and not tokens.find(bootstrap)
-            if left.lacks_token and guard.can_ask_afterwards:
-                guard.afterwards.append(partial(_ask, tokens, bootstrap))
+            left.will_ask = left.lacks_token and guard.can_ask_afterwards
+            if left.will_ask:
+                guard.afterwards.append(partial(_ask, tokens, bootstrap, left))
+            _give_token(guard, tokens, bootstrap)
             if starts and left.lacks_token:
                 left.problems.append(_NEEDS_TOKEN)
             elif starts:
@@ -75,25 +80,29 @@ def prepare_k3s(guard: ProcedureGuard, kind: SetupFor, *, is_serving: bool) -> K
     return left
 
 
-def _ask(tokens: K3sTokens, bootstrap: K3sBootstrap, dialog: Dialog) -> None:
+def _ask(tokens: K3sTokens, bootstrap: K3sBootstrap, left: K3sPreparation, dialog: Dialog) -> None:
+    setup = as_root("kvshim setup")
     dialog.say("", f"K3s needs the cluster's token. Another server has it in {tokens.file}.")
-    if token := ask_for_token(dialog, bootstrap, "K3s's token"):
-        tokens.keep(token)
-        _give_token(dialog, tokens)
-        if exists(unfinished.RESTORE) and tokens.k3s.has_run:
-            dialog.say(f"Next, run `{as_root('kvshim setup')}`, which starts K3s.")
+    if not (token := ask_for_token(dialog, bootstrap, "K3s's token")):
+        dialog.say(f"K3s cannot start here without it. Once you have it, run `{setup}`.")
+        return
+    left.lacks_token = False
+    tokens.keep(token)
+    _give_token(dialog, tokens, bootstrap)
+    if exists(unfinished.RESTORE) and tokens.k3s.has_run:
+        dialog.say(f"Next, run `{setup}`, which starts K3s.")
+    elif tokens.k3s.has_run:
+        dialog.say("Next, restart K3s, which accepts the old token until then:")
+        dialog.say(f"  {as_root('systemctl restart k3s')}")
 
 
-def _give_token(dialog: Dialog, tokens: K3sTokens) -> K3sBootstrap:
-    with K3sStore.of(tokens.k3s) as store:
-        bootstrap = store.bootstrap()
+def _give_token(dialog: Dialog, tokens: K3sTokens, bootstrap: K3sBootstrap) -> None:
     rotation = k3s_hooks.due_rotation(tokens, bootstrap)
     k3s_hooks.give_token(dialog, tokens, bootstrap)
     k3s_hooks.seal_again(tokens)
     k3s_hooks.watch_token(tokens)
     final_hash = hash_of(rotation.token) if rotation else bootstrap.token_hash
     tokens.require_no_other(final_hash, k3s_hooks.FINISH)
-    return bootstrap
 
 
 def _start(dialog: Dialog, tokens: K3sTokens, bootstrap: K3sBootstrap) -> None:

@@ -86,7 +86,7 @@ class K3sTokens:
         """Refuse settings of the user's with which K3s would not start on this token."""
         named = self._named()
         if token_hash and named is not None and hash_of(named.text) != token_hash:
-            remove = f"remove the token from that file, since K3s has it in {self.file}"
+            remove = f"remove the token from that file, so that K3s takes the one in {self.file}"
             raise KvshimError(
                 f"K3s would not start with the token that {named.origin} gives it"
             ).with_advice([Step(remove), then])

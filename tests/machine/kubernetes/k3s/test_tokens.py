@@ -104,6 +104,23 @@ def test_new_server_without_a_key_asks_until_the_token_is_right(cluster):
     assert two.start()
 
 
+def test_server_without_a_key_is_asked_after_a_rotation_also_if_its_settings_have_the_old(cluster):
+    cluster.key = ""
+    one, two = cluster.server("one"), cluster.server("two")
+    one.start()
+    two.write({CONFIG: "token: first"})
+    two.start()
+    one.rotate("second")
+    two.operator.answers = ["second"]
+    with pytest.raises(KvshimError) as refusal:
+        two.set_up()
+    assert says(refusal.value, wording("k3s_token.overridden"))
+
+    two.write({CONFIG: ""})
+
+    assert two.start()
+
+
 def test_reinstalled_server_needs_no_token(cluster):
     cluster.key = ""
     one = cluster.server("one")
