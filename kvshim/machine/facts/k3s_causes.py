@@ -12,6 +12,7 @@ from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError
 from kvshim.config.service_variables import service_setting
+from kvshim.machine.facts.replaced_clusters import awaited_clusters
 from kvshim.machine.kubernetes.k3s import equal_settings, nodes
 from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap
 from kvshim.machine.kubernetes.k3s.settings import K3sSettings
@@ -29,7 +30,9 @@ def k3s_causes(found: K3sSettings, status: NodeStatus, data_dir: Path) -> Iterat
     if not status.health.can_write or (path := store_in(data_dir)) is None:
         return
     with closing(PagedReader(path)) as store:
-        finding = _difference(found, store) or _missing_encryption(found, store)
+        # After a restore, the Nodes of the servers that have not joined are outdated.
+        finding = "" if awaited_clusters(data_dir) else _difference(found, store)
+        finding = finding or _missing_encryption(found, store)
         bootstrap = K3sBootstrap.read(store.with_prefix)
     if finding:
         where = f"{found.config_file}, in a file of {found.drop_in.parent}, or in K3s's unit"

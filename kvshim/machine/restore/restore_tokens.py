@@ -1,13 +1,15 @@
 """Finds the tokens that K3s needs, before a restore stops anything (docs/design/k3s.md)."""
 
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final, Self
 
-from kvshim.backup.restore.restore_plan import RestorePoint
+from kvshim.backup.layout.histories import History
+from kvshim.backup.layout.predecessors import predecessors_after
+from kvshim.backup.restore.restore_plan import RestorePlan, RestorePoint
 from kvshim.base.advice import Step
 from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import KvshimError
@@ -22,6 +24,7 @@ from kvshim.machine.restore.restore_preview import recorded
 from kvshim.machine.services.guard import ProcedureGuard
 from kvshim.machine.services.k3s_hooks import save_rotation
 from kvshim.machine.setup.k3s_token import ask_for_token
+from kvshim.store.backend.paged_reader import PagedReader, store_in
 from raft.paths import exists
 
 _REPEAT: Final = Step("repeat this command")
@@ -48,13 +51,15 @@ class RestoreTokens:
         restored: K3sBootstrap | None,
     ) -> Self:
         """Check and ask. `restored` is None if the backup has not been read yet."""
-        present = K3sBootstrap.of_node(data_dir)
+        plan = run_cancellable(choice.plan(dialog, source))
+        present = K3sBootstrap.of_node(data_dir) if _is_related(data_dir, plan) else K3sBootstrap()
         if restored is None and (present.token_hash or not choice.is_newest or _k3s().has_run):
-            restored = _in_backup(dialog, source, choice)
+            restored = recorded(dialog, plan)[1]
         if restored and restored.token_hash and not (present.token_hash or choice.is_newest):
             with suppress(KvshimError):  # it may be the damage that the operator goes back from
-                newest = replace(choice, point=RestorePoint(cluster=choice.point.cluster))
-                present = _in_backup(dialog, source, newest)
+                latest = max(plan.family, key=lambda history: history.newest.time_ms)
+                newest = replace(choice, point=RestorePoint(cluster=latest.label))
+                present = recorded(dialog, run_cancellable(newest.plan(dialog, source)))[1]
         tokens = cls(present, choice.key_files)
         tokens.require(dialog, restored or K3sBootstrap())
         return tokens
@@ -96,9 +101,9 @@ class RestoreTokens:
     def _latest(self, dialog: Dialog, tokens: K3sTokens, restored: K3sBootstrap) -> str:
         """The token that has replaced the restored one. This node may also be behind the backup."""
         present, unfinished = self._present, tokens.rotation
-        if unfinished is not None and present.token_hash in ("", unfinished.old_hash):
+        if unfinished and unfinished.old_hash == (present.token_hash or restored.token_hash):
             return "" if restored.accepts(unfinished.token) else unfinished.token
-        if present.token_hash == restored.token_hash or present.revision < restored.revision:
+        if present.token_hash == restored.token_hash or present.revision <= restored.revision:
             return ""
         token = tokens.find(present)
         if not token and dialog.can_ask:
@@ -129,8 +134,15 @@ def awaits_rotation() -> bool:
     return exists(distributions.ROOT / ROTATION_FILE)
 
 
-def _in_backup(dialog: Dialog, source: str, choice: Choice) -> K3sBootstrap:
-    return recorded(dialog, run_cancellable(choice.plan(dialog, source)))[1]
+def _is_related(data_dir: Path, plan: RestorePlan) -> bool:
+    """The token of another cluster, such as one that was just set up, replaces nothing."""
+    family = {(each.cluster_id, each.founding) for each in map(History.as_predecessor, plan.family)}
+    with suppress(KvshimError, OSError):
+        if (path := store_in(data_dir)) is not None:
+            with closing(PagedReader(path)) as store:
+                own = predecessors_after(store, now_ms=0)
+            return any((each.cluster_id, each.founding) in family for each in own)
+    return False
 
 
 def _k3s() -> K3sSettings:

@@ -40,6 +40,7 @@ from kvshim.machine.facts.replaced_clusters import replacing_options
 from kvshim.machine.join import old_cluster
 from kvshim.machine.join import procedure as join_procedure
 from kvshim.machine.kubernetes import distributions
+from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap, hash_of
 from kvshim.machine.restore import restore_guided
 from kvshim.machine.restore.restore_flags import NodeFlags
 from kvshim.machine.restore.restore_steps import start_lines
@@ -224,6 +225,27 @@ def test_node_shows_the_loss_asks_once_and_prints_the_joins(machine):
     assert read_member(kept).cluster_id == CLUSTER
     assert f"--backup-to={machine.backups}" in machine.set_up_with
     assert [line[3] for line in commands(output, "kvshim join")] == ["--replace-cluster=c1"] * 2
+
+
+@pytest.mark.parametrize("cluster_id", [CLUSTER, CLUSTER + 1])
+def test_k3s_keeps_the_present_token_only_in_the_same_cluster(machine, monkeypatch, cluster_id):
+    machine.become_node()
+    source = machine.backups if cluster_id == CLUSTER else machine.root / "other"
+    if cluster_id != CLUSTER:
+        back_up(source, cluster_id)
+    old, new = (K3sBootstrap(hash_of(x), x, n) for n, x in enumerate(("old", "new")))
+    monkeypatch.setattr(K3sBootstrap, "in_file", lambda _: old)
+    monkeypatch.setattr(K3sBootstrap, "of_node", lambda at: new if at == machine.data_dir else old)
+    MadeUpHost(machine.root).write({"etc/kvshim/k3s-tokens": "old\nnew\n"})
+
+    output = machine.restore("--in-place", "--from", source, "--key-file", machine.key)
+
+    rotation = machine.root / "etc/kvshim/k3s-next-token"
+    if cluster_id == CLUSTER:
+        assert rotation.read_text() == f"{old.token_hash}\nnew"
+        assert not commands(output, "kvshim join"), "they would accept the old token"
+    else:
+        assert not rotation.exists()
 
 
 def test_error_of_setup_still_prints_the_joins_and_says_how_to_finish(machine, monkeypatch, capsys):
