@@ -10,7 +10,7 @@ from typing import Final, Self
 from kvshim.backup.layout.histories import History
 from kvshim.backup.layout.predecessors import predecessors_after
 from kvshim.backup.restore.restore_plan import RestorePlan, RestorePoint
-from kvshim.base.advice import Step
+from kvshim.base.advice import Step, under
 from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import KvshimError
 from kvshim.machine.backups.backup_access import service_key_files
@@ -52,9 +52,13 @@ class RestoreTokens:
     ) -> Self:
         """Check and ask. `restored` is None if the backup has not been read yet."""
         plan = run_cancellable(choice.plan(dialog, source))
-        present = K3sBootstrap.of_node(data_dir) if _is_related(data_dir, plan) else K3sBootstrap()
+        present = K3sBootstrap.of_node(data_dir)
         if restored is None and (present.token_hash or not choice.is_newest or _k3s().has_run):
             restored = recorded(dialog, plan)[1]
+        if present.token_hash and not _is_related(data_dir, plan):
+            if restored and restored.digest not in ("", present.digest) and _k3s().has_run:
+                raise _other_cluster()
+            present = K3sBootstrap()
         if restored and restored.token_hash and not (present.token_hash or choice.is_newest):
             with suppress(KvshimError):  # it may be the damage that the operator goes back from
                 latest = max(plan.family, key=lambda history: history.newest.time_ms)
@@ -143,6 +147,17 @@ def _is_related(data_dir: Path, plan: RestorePlan) -> bool:
                 own = predecessors_after(store, now_ms=0)
             return any((each.cluster_id, each.founding) in family for each in own)
     return False
+
+
+def _other_cluster() -> KvshimError:
+    """Its networks, its Node and its key for Secrets would not fit the restored one."""
+    k3s = _k3s()
+    uninstall = Step(
+        "uninstall K3s", k3s.reset, loses=f"its settings, and the volumes in {k3s.folder}"
+    )
+    return KvshimError(
+        "K3s on this machine runs another cluster than these backups have, so nothing was changed"
+    ).with_advice(under("if you want to replace it", [uninstall, _REPEAT]))
 
 
 def _k3s() -> K3sSettings:

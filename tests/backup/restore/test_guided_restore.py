@@ -55,7 +55,7 @@ from kvshim.store.apply.members import store_members
 from kvshim.store.backend.member_file import Began, MemberNote, read_member, write_member
 from kvshim.store.backend.paged_reader import PagedReader
 from tests.backup.old_clusters import commands
-from tests.machine.facts.made_up import ON_SQLITE, MadeUpHost
+from tests.machine.facts.made_up import DROP_IN, HAS_RUN, ON_SQLITE, MadeUpHost
 from tests.support.backups import BEGIN_MS, CLUSTER, Source
 from tests.support.certs import write_certs
 from tests.support.messages import pattern, says, wording
@@ -238,7 +238,16 @@ def test_k3s_keeps_the_present_token_only_in_the_same_cluster(machine, monkeypat
     monkeypatch.setattr(K3sBootstrap, "of_node", lambda at: new if at == machine.data_dir else old)
     MadeUpHost(machine.root).write({"etc/kvshim/k3s-tokens": "old\nnew\n"})
 
-    output = machine.restore("--in-place", "--from", source, "--key-file", machine.key)
+    command = ("--in-place", "--from", source, "--key-file", machine.key)
+    if cluster_id != CLUSTER:
+        MadeUpHost(machine.root).write({**HAS_RUN, **DROP_IN})
+        with pytest.raises(KvshimError, match=pattern(wording("k3s_token.other_cluster"))):
+            machine.restore(*command)
+        machine.assert_unchanged()
+        for folder in ("var/lib/rancher", "etc/rancher", "etc/systemd"):  # as the advice does
+            shutil.rmtree(machine.root / folder)
+
+    output = machine.restore(*command)
 
     rotation = machine.root / "etc/kvshim/k3s-next-token"
     if cluster_id == CLUSTER:
