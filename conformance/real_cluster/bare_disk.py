@@ -9,6 +9,7 @@ import json
 import shutil
 import sys
 import tempfile
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -37,23 +38,31 @@ PROGRAMS = (
 
 
 def bare_disk(*more_packages: str) -> Path:
-    """From the cache, unless one of its inputs has changed."""
+    inputs = [*PROGRAMS, *(REPOSITORY / name for name in MODULES)]
+    return debian_disk(more_packages, _add_stand_in, inputs)
+
+
+def debian_disk(
+    more_packages: Sequence[str], add: Callable[[Path], None], inputs: Sequence[Path]
+) -> Path:
+    """`add` puts K3s below a root. The disk is cached until one of these files or folders changes."""
     packages = ",".join((PACKAGES, *more_packages))
-    inputs = [Path(__file__), *PROGRAMS, *(REPOSITORY / name for name in MODULES)]
-    inputs += sorted(path for path in FILES.rglob("*") if path.is_file())
-    contents = packages.encode() + b"".join(map(Path.read_bytes, inputs))
-    digest = hashlib.sha256(contents).hexdigest()[:12]
-    return host.cached(f"bare-disk-{digest}", partial(_build, packages)) / "disk"
+    digest = hashlib.sha256(packages.encode())
+    for each in (Path(__file__), FILES, *inputs):
+        for path in filter(Path.is_file, (each, *sorted(each.rglob("*")))):
+            digest.update(path.read_bytes())
+    name = f"bare-disk-{digest.hexdigest()[:12]}"
+    return host.cached(name, partial(_build, packages, add)) / "disk"
 
 
-def _build(packages: str, into: Path) -> None:
+def _build(packages: str, add: Callable[[Path], None], into: Path) -> None:
     digest = hashlib.sha256(packages.encode()).hexdigest()[:12]
     debian = host.cached(f"debian-{digest}", partial(_install_debian, packages))
     with tempfile.TemporaryDirectory(dir=into) as name:
         root = Path(name)
         host.run("tar", "-C", root, "--exclude=./dev/*", "-xf", debian / "root.tar")
         _configure(root)
-        _add_stand_in(root)
+        add(root)
         host.run("mkfs.ext4", "-q", "-d", root, into / "disk", "10G")
 
 
@@ -64,6 +73,7 @@ def _install_debian(packages: str, into: Path) -> None:
 
 def _configure(root: Path) -> None:
     (root / "mnt/shared").mkdir()
+    shutil.copytree(FILES, root, dirs_exist_ok=True)
     for path in [path for pattern in HOST_FILES for path in root.glob(pattern)]:
         path.unlink()
     for name in ("etc/machine-id", "etc/resolv.conf", "var/lib/dbus/machine-id"):
@@ -77,7 +87,6 @@ def _configure(root: Path) -> None:
 
 def _add_stand_in(root: Path) -> None:
     home = root / "opt/k3s"
-    shutil.copytree(FILES, root, dirs_exist_ok=True)
     shutil.copytree(
         Path(yaml.__file__).parent, home / "yaml", ignore=shutil.ignore_patterns("_*.so")
     )

@@ -45,11 +45,11 @@ def _build(into: Path) -> None:
         host.run("tar", "-C", root, "--exclude=./dev/*", "-xf", debian / "root.tar")
         _configure(root, kubernetes)
         host.run("mkfs.ext4", "-q", "-d", root, draft / "disk", "10G")
-        host.run("gcc", "-Os", "-static", "-s", "-o", draft / "pause", HERE / "pause.c")
+        pause = images.compile_pause(draft / "pause")
         # containerd unpacks the images once, here, and not on each node.
         with Lab(draft / "disk") as lab:
             busybox = root / "bin/busybox"
-            images.write_archive(lab.shared / "images.tar", kubernetes, draft / "pause", busybox)
+            images.write_archive(lab.shared / "images.tar", kubernetes, pause, busybox)
             [node] = lab.add(1)
             node.run("ctr -n k8s.io images import /mnt/shared/images.tar", 900)
             node.run("rm -rf /var/log/journal/* /var/lib/dbus/machine-id; : > /etc/machine-id")

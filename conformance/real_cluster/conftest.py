@@ -13,7 +13,7 @@ from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.story import Options, Story
 
 pytest.register_assert_rewrite(
-    "conformance.real_cluster.production", "conformance.real_cluster.member_down"
+    *(f"conformance.real_cluster.{name}" for name in ("production", "member_down", "real_k3s"))
 )
 
 

@@ -5,7 +5,7 @@ import os
 import platform
 import shutil
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -35,7 +35,7 @@ COUNTERS = {"ns_last_pid", "perf_event_max_sample_rate", "stat_refresh"}
 """Writable files that are not settings, or that the kernel changes by itself."""
 
 
-def require() -> None:
+def require(built: Sequence[str] = ("etcd", "etcdctl", "etcdutl")) -> None:
     """Fail with a list of all that this machine lacks."""
     missing = [f"{name}: {how}" for name, how in PROGRAMS.items() if not shutil.which(name)]
     if os.geteuid() != 0:
@@ -44,7 +44,7 @@ def require() -> None:
         missing.append("an x86_64 machine")
     if not Path("/dev/loop-control").exists():
         missing.append("loop devices: in a container, pass --privileged --volume /dev:/dev")
-    for name in ("etcd", "etcdctl", "etcdutl"):
+    for name in built:
         if not (BUILD_DIR / name).exists():
             missing.append(f"build/{name}: python conformance/build.py {name}")
     if missing:

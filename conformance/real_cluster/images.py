@@ -9,12 +9,14 @@ import tarfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from conformance.real_cluster import host
 from tests.support.datastore import BUILD_DIR
 
 VERSIONS = ("v1.34.2", "v1.34.3")
 """Two tags of the same programs, so that `kubeadm upgrade` has work to do."""
 
 PAUSE = "registry.k8s.io/pause:3.10.1"
+LOCAL_PAUSE = "localhost/pause:1"
 SKIPPED_ADDONS = (
     "registry.k8s.io/coredns/coredns:v1.12.1",
     *(f"registry.k8s.io/kube-proxy:{version}" for version in VERSIONS),
@@ -44,6 +46,17 @@ def write_archive(target: Path, kubernetes: Path, pause: Path, busybox: Path) ->
             _image(archive, ["localhost/real/etcd:3.7.5"], etcd),
         ]
         _add(archive, json.dumps(listed).encode(), "manifest.json")
+
+
+def write_pause_archive(target: Path, pause: Path) -> None:
+    with tarfile.open(target, "w") as archive:
+        listed = [_image(archive, [LOCAL_PAUSE], {"pause": pause}, entrypoint=["/pause"])]
+        _add(archive, json.dumps(listed).encode(), "manifest.json")
+
+
+def compile_pause(target: Path) -> Path:
+    host.run("gcc", "-Os", "-static", "-s", "-o", target, Path(__file__).with_name("pause.c"))
+    return target
 
 
 def _image(

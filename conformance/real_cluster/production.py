@@ -99,6 +99,7 @@ def printed(output: str, command: str) -> list[str]:
 def save_transcript(lab: Lab, name: str) -> None:
     text = BACKUP_KEY.sub("AGE-SECRET-KEY-1…", "\n".join(lab.notes.get("transcript", ())))
     text = re.sub(r"K10\w+::server:\w+", "K10…", re.sub(r"(:2380#)\S+", r"\1…", text))
+    text = re.sub(r"(K3S_TOKEN=)\w+", r"\1…", text)
     for secret in SECRETS[1:]:
         text = text.replace(secret, "…")
     (host.CACHE / f"{name}.txt").write_text(text)
