@@ -1,7 +1,8 @@
 """What the stand-in for K3s does before it opens its port, by the rules of K3s's pkg/cluster.
 
 K3s keeps its CAs and passwords in its store, under the hash of its token, and compares them with
-its files at each start. Here those files hold random text, and the stored copy is not encrypted.
+its files at each start. Here those files hold random text, after the lab's certificate, and the
+stored copy is not encrypted.
 """
 
 import base64
@@ -21,6 +22,8 @@ K3S = Path("/var/lib/rancher/k3s/server")
 TOKEN = K3S / "token"
 OTHER_TOKEN = "bootstrap data already found and encrypted with different token"
 NEWER_FILES = "newer than datastore and could cause a cluster outage"
+NO_STORE = "failed to bootstrap cluster data"
+CERT, KEY = "/etc/lab.crt", "/etc/lab.key"
 
 PREFIX = "/bootstrap/"
 CA, PASSWORDS = "tls/server-ca.crt", "cred/passwd"
@@ -33,9 +36,10 @@ Files = dict[str, tuple[str, float]]
 
 
 class Store:
-    """The store of an API server with these flags. Each call waits for it, without a limit."""
+    """The store of an API server with these flags. K3s waits only for one that it runs itself."""
 
-    def __init__(self, flags: Sequence[str]) -> None:
+    def __init__(self, flags: Sequence[str], *, is_external: bool) -> None:
+        self._is_external = is_external
         given = dict(flag.removeprefix("--etcd-").split("=", 1) for flag in flags)
         if "cafile" in given:  # K3s does not see a later change of this file
             Path("/run/k3s").mkdir(exist_ok=True)
@@ -44,13 +48,18 @@ class Store:
 
     def load_or_save(self, password: str) -> Files:
         """The cluster's files. An empty store first gets those of this server."""
-        key = PREFIX + hashlib.sha256(password.encode()).hexdigest()[:12]
-        while not (lines := self._call("get", "--prefix", PREFIX).split()):
-            value = base64.b64encode(json.dumps(_own_files(password)).encode()).decode()
-            self._call("txn", stdin=f'mod("{key}") = "0"\n\nput {key} {value}\n\n\n')
+        key = _key_of(password)
+        while not (lines := self.listed()):
+            self._call("txn", stdin=f'mod("{key}") = "0"\n\n{_put(password)}\n\n\n')
         if key not in lines:
             sys.exit(OTHER_TOKEN)
         return json.loads(base64.b64decode(lines[lines.index(key) + 1]))
+
+    def listed(self) -> list[str]:
+        return self._call("get", "--prefix", PREFIX).split()
+
+    def replace(self, old: str, new: str) -> None:
+        self._call("txn", stdin=f"\ndel {_key_of(old)}\n{_put(new)}\n\n\n")
 
     def _call(self, *words: str, stdin: str = "") -> str:
         command = ["etcdctl", *self._flags, *words]
@@ -58,22 +67,23 @@ class Store:
             done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
             if done.returncode == 0:
                 return done.stdout
+            if self._is_external:
+                sys.exit(f"{NO_STORE}: {done.stderr.splitlines()[-1]}")
             print("Waiting for the datastore:", *done.stderr.splitlines()[-1:], flush=True)
             time.sleep(0.5)
 
 
 def bootstrap(given: Namespace, store: Store, kubeconfig: str) -> None:
-    """Without a token, it writes new files before it asks the store. They stay if that fails."""
+    """Without a token, it writes new files before it compares them with the store's. They stay."""
     token = Path(given.token_file).read_text() if given.token_file else given.token
     token = token or (TOKEN.read_text() if TOKEN.exists() else "")
     if password := token.strip().rpartition(":")[2]:
         _reconcile(store.load_or_save(password))
     else:
-        known = (K3S / PASSWORDS).exists() and (K3S / PASSWORDS).read_text().partition(",")[0]
-        password = known or secrets.token_hex(16)
+        store.listed()
+        password = password_on_disk() or secrets.token_hex(16)
         _update(_own_files(password))
-    digest = hashlib.sha256((K3S / CA).read_bytes()).hexdigest()
-    _write(TOKEN, f"K10{digest}::server:{password}\n")
+    _write_token(password)
     if not (link := K3S / "node-token").is_symlink():
         link.symlink_to(TOKEN)
     _write(K3S / "cred/admin.kubeconfig", kubeconfig)
@@ -81,9 +91,35 @@ def bootstrap(given: Namespace, store: Store, kubeconfig: str) -> None:
     _write(Path("/etc/rancher/k3s/k3s.yaml"), kubeconfig)
 
 
+def rotate_token(store: Store, token: str) -> None:
+    """Other servers keep the old one, in their files and in their settings."""
+    old, new = password_on_disk(), token.rpartition(":")[2]
+    _update(_own_files(new))
+    _write_token(new)
+    store.replace(old, new)
+
+
+def password_on_disk() -> str:
+    return (K3S / PASSWORDS).read_text().partition(",")[0] if (K3S / PASSWORDS).exists() else ""
+
+
+def _write_token(password: str) -> None:
+    digest = hashlib.sha256((K3S / CA).read_bytes()).hexdigest()
+    _write(TOKEN, f"K10{digest}::server:{password}\n")
+
+
+def _key_of(password: str) -> str:
+    return PREFIX + hashlib.sha256(password.encode()).hexdigest()[:12]
+
+
+def _put(password: str) -> str:
+    value = base64.b64encode(json.dumps(_own_files(password)).encode()).decode()
+    return f"put {_key_of(password)} {value}"
+
+
 def _own_files(password: str) -> Files:
     """Those on the disk, and new ones for the missing."""
-    files = {name: (secrets.token_hex(32), time.time()) for name in FILES}
+    files = {name: (Path(CERT).read_text() + secrets.token_hex(32), time.time()) for name in FILES}
     for name in FILES:
         if (path := K3S / name).exists():
             files[name] = (path.read_text(), path.stat().st_mtime)

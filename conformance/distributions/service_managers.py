@@ -1,6 +1,7 @@
 """Stand-ins for systemctl, systemd-run, journalctl, snap and apt, on the machines of `boot.sh`.
 
-They run a unit's command with its environment and user. They have no sandbox, order or restarts.
+They run a unit's command with its environment and user. They have no sandbox or order, and restart
+only K3s.
 """
 
 import argparse
@@ -17,6 +18,8 @@ from contextlib import suppress
 from pathlib import Path
 
 UNITS, RUNNING, ENABLED = Path("/etc/systemd/system"), Path("/run/units"), Path("/etc/enabled")
+RESTARTING = 'while :; do "$@"; systemd-notify EXITED=1; sleep 5; done'
+"""As with systemd, the start fails with the first attempt, and further ones follow."""
 
 
 def as_user(name: str, group: str | None = None) -> list[str]:
@@ -65,6 +68,8 @@ def start(unit: str, *, waits: bool) -> bool:
     variables = dict(word.split("=", 1) for word in shlex.split(assigned, comments=True))
     command = [*as_user(settings.get("User", "root")), *shlex.split(settings["ExecStart"])]
     command = ["bash", "-c", 'SYSTEMD_EXEC_PID=$$ exec "$@"', "bash", *command]
+    if unit == "k3s" and settings.get("Restart") == "always":
+        command = ["bash", "-c", RESTARTING, "bash", *command]
     os.umask(int(settings.get("UMask", "022"), 8))
     if settings.get("Type") != "notify" or not waits:
         spawn(unit, command, variables)
@@ -73,8 +78,9 @@ def start(unit: str, *, waits: bool) -> bool:
         notices.bind(f"\0{unit}")
         process = spawn(unit, command, variables | {"NOTIFY_SOCKET": f"@{unit}"})
         while process.poll() is None:
-            if select.select([notices], [], [], 0.1)[0] and b"READY=1" in notices.recv(4096):
-                return True
+            notice = notices.recv(4096) if select.select([notices], [], [], 0.1)[0] else b""
+            if b"READY=1" in notice or b"EXITED=1" in notice:
+                return b"READY=1" in notice
     return process.returncode == 0
 
 

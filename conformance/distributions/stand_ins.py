@@ -5,22 +5,22 @@ kine or etcd. They share no code with kvshim.machine.
 """
 
 import argparse
+import asyncio
 import json
 import os
 import socket
-import ssl
 import subprocess
 import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from http.client import HTTPException
+from functools import partial
 from pathlib import Path
-from urllib.request import urlopen
 
 import yaml
 
-from conformance.distributions.k3s_bootstrap import K3S, Store, bootstrap
+from conformance.distributions.k3s_bootstrap import CERT, K3S, KEY, TOKEN, Store, bootstrap
+from conformance.distributions.k3s_server import API_PORT, ELECTIONS, PORT, K3sServer
 from conformance.distributions.service_managers import as_user
 from tests.support.distributions import k0s_files
 
@@ -31,7 +31,15 @@ NAME = socket.gethostname()
 ADDRESS = NAME.replace("node-", "192.0.2.")
 PEER = f"https://{ADDRESS}:2380"
 LOCAL = "https://127.0.0.1:2379"
-CERT, KEY = "/etc/lab.crt", "/etc/lab.key"
+K3S_LISTS = ("tls-san", "disable", *(name.replace("_", "-") for name in ELECTIONS.values()))
+K3S_TEXTS = (
+    *("server", "cluster-reset-restore-path", "cluster-cidr", "cluster-dns", "cluster-domain"),
+    *("flannel-backend", "secrets-encryption-provider"),
+)
+K3S_SWITCHES = (
+    *("cluster-init", "cluster-reset", "etcd-s3", "secrets-encryption"),
+    *(f"disable-{name}" for name in ("apiserver", "scheduler", "controller-manager")),
+)
 KUBECONFIG = {
     "clusters": [
         {
@@ -61,10 +69,20 @@ def kubectl(config: Path, arguments: Sequence[str]) -> None:
     become("kubectl", f"--kubeconfig={config}", *arguments)
 
 
+def start_part(user: str, *command: str) -> subprocess.Popen:
+    """A part of the distribution's process, which ends with it."""
+    setpriv, *others = as_user(user, "0")
+    return subprocess.Popen([setpriv, "--pdeathsig=KILL", *others, *command])
+
+
 def api_server(flags: Sequence[str], user: str = "root") -> None:
+    become(*as_user(user, "0"), *api_server_command(flags))
+
+
+def api_server_command(flags: Sequence[str]) -> tuple[str, ...]:
     os.environ["GOGC"] = "600"  # starts with less CPU
-    become(
-        *(*as_user(user, "0"), "kube-apiserver", *flags, f"--advertise-address={ADDRESS}"),
+    return (
+        *("kube-apiserver", *flags, f"--advertise-address={ADDRESS}"),
         *(f"--client-ca-file={CERT}", f"--tls-cert-file={CERT}", f"--tls-private-key-file={KEY}"),
         *(f"--service-account-key-file={KEY}", f"--service-account-signing-key-file={KEY}"),
         *("--service-account-issuer=https://lab", "--service-cluster-ip-range=10.96.0.0/16"),
@@ -82,7 +100,7 @@ def start_kine(database: str | Path, listen: Path, user: str = "root") -> list[s
         database = f"sqlite://{database}?_journal=WAL&_busy_timeout=30000&_txlock=immediate"
     listen.unlink(missing_ok=True)
     flags = [f"--endpoint={database}", f"--listen-address=unix://{listen}"]
-    subprocess.Popen([*as_user(user, "0"), "kine", *flags, "--metrics-bind-address=0"])
+    start_part(user, "kine", *flags, "--metrics-bind-address=0")
     while not listen.exists():
         time.sleep(0.05)
     return etcd_flags(f"unix://{listen}")
@@ -109,7 +127,7 @@ def start_etcd(
     flags += [f"--listen-client-urls={url}", f"--advertise-client-urls={url}", *others]
     for flag in (f"trusted-ca-file={CERT}", f"cert-file={CERT}", f"key-file={KEY}"):
         flags += [f"--{flag}", f"--peer-{flag}"]
-    subprocess.Popen([*as_user(user, "0"), "etcd", *flags, f"--listen-peer-urls={PEER}"])
+    start_part(user, "etcd", *flags, f"--listen-peer-urls={PEER}")
     return etcd_flags(url, CERT, CERT, KEY)
 
 
@@ -118,24 +136,47 @@ def k3s_settings(arguments: Sequence[str]) -> argparse.Namespace:
     datastore = (f"datastore-{name}" for name in ("endpoint", "cafile", "certfile", "keyfile"))
     for name in (*datastore, "token", "token-file"):
         parser.add_argument(f"--{name}", default=os.getenv(f"K3S_{name.upper().replace('-', '_')}"))
-    for name in ("server", "cluster-reset-restore-path"):
+    for name in K3S_TEXTS:
         parser.add_argument(f"--{name}")
+    for name in K3S_LISTS:
+        parser.add_argument(f"--{name}", action="append", default=[])
+    for name in K3S_SWITCHES:
+        parser.add_argument(f"--{name}", nargs="?", const=True, type=yaml.safe_load)
     parser.add_argument("--etcd-arg", action="append", default=[], type="--{}".format)
     parser.add_argument("--service-cidr", default="")
-    parser.add_argument("--tls-san", action="append")
-    parser.add_argument("--disable", action="append")
-    parts = (f"disable-{name}" for name in ("apiserver", "scheduler", "controller-manager"))
-    for name in ("cluster-init", "cluster-reset", "etcd-s3", *parts):
-        parser.add_argument(f"--{name}", nargs="?", const=True, type=yaml.safe_load)
+    words = [*k3s_file_flags(), *arguments]
+    return parser.parse_args(words, argparse.Namespace(words=words))
+
+
+def k3s_file_flags() -> list[str]:
+    """A later file replaces a value, unless its key ends in `+`."""
     folder, written = Path("/etc/rancher/k3s"), {}
     for path in [*folder.glob("config.yaml"), *sorted(folder.glob("config.yaml.d/*.yaml"))]:
-        written |= yaml.safe_load(path.read_text())
-    return parser.parse_args([*(f"--{key}={value}" for key, value in written.items()), *arguments])
+        for key, value in (yaml.safe_load(path.read_text()) or {}).items():
+            earlier = written.get(key[:-1], []) if key.endswith("+") else []
+            written[key.rstrip("+")] = earlier + (value if isinstance(value, list) else [value])
+    return [f"--{key}={value}" for key, values in written.items() for value in values]
+
+
+def k3s_rotate_token(arguments: Sequence[str]) -> None:
+    """Only a flag gives the new token. Without it, the server invents one."""
+    parser = argparse.ArgumentParser()
+    parser.add_argument("verb", choices=["rotate"])
+    parser.add_argument("--token", "-t", default=os.getenv("K3S_TOKEN"))
+    parser.add_argument("--new-token", default="")
+    given = parser.parse_args(arguments)
+    password = (given.token or TOKEN.read_text()).strip().rpartition(":")[2]
+    login = ["--cacert", K3S / "tls/server-ca.crt", "--user", f"server:{password}"]
+    body = json.dumps({"newToken": given.new_token})
+    run("curl", "-fsS", *login, "-X", "PUT", "-d", body, f"https://127.0.0.1:{PORT}/v1-k3s/token")
 
 
 def k3s(command: str, *arguments: str) -> None:
     if command == "kubectl":
         kubectl(K3S / "cred/admin.kubeconfig", arguments)
+    if command == "token":
+        k3s_rotate_token(arguments)
+        return
     if command in ("--version", "-v"):
         print(f"k3s version {K3S_VERSION} (0123abcd)\ngo version go1.26.0")
         return
@@ -150,40 +191,29 @@ def k3s(command: str, *arguments: str) -> None:
         assert not any((url, given.server, given.etcd_s3))
         run("etcdutl", "snapshot", "restore", given.cluster_reset_restore_path, *member_flags(data))
         return
+    is_external, given.elects = False, True
     if (data / "member/wal").exists() or (not url and (given.cluster_init or given.server)):
         local = "https://[::1]:2379" if ":" in given.service_cidr else LOCAL
         flags = start_etcd(data, server=given.server, others=given.etcd_arg, url=local)
     elif url.startswith("http"):
         files = (given.datastore_cafile, given.datastore_certfile, given.datastore_keyfile)
-        flags = etcd_flags(url, *files)
+        flags, is_external = etcd_flags(url, *files), True
     else:
-        flags = start_kine(url or K3S / "db/state.db", K3S / "kine.sock")
-    bootstrap(given, Store(flags), json.dumps(KUBECONFIG))
+        flags, given.elects = start_kine(url or K3S / "db/state.db", K3S / "kine.sock"), bool(url)
+    store = Store(flags, is_external=is_external)
+    bootstrap(given, store, json.dumps(KUBECONFIG))
     if given.disable_apiserver:
         notify_ready(notify_socket)
-    elif os.fork():
-        api_server(flags)
-    elif wait_for_api_server():
-        notify_ready(notify_socket)
-
-
-def wait_for_api_server() -> bool:
-    """False if that, the parent of this process, has exited."""
-    parent, tls = os.getppid(), ssl.create_default_context(cafile=CERT)
-    tls.load_cert_chain(CERT, KEY)
-    while os.getppid() == parent != 1:
-        with suppress(OSError, HTTPException):
-            for page in ("readyz", "api/v1/namespaces/default"):
-                urlopen(f"https://127.0.0.1:6443/{page}", timeout=5, context=tls).close()
-            return True
-        time.sleep(0.3)
-    return False
+        os.wait()
+        return
+    private = (f"--secure-port={API_PORT}", "--bind-address=127.0.0.1", "--anonymous-auth=false")
+    api = start_part("root", *api_server_command([*flags, *private]))
+    asyncio.run(K3sServer(given, store).run(api, K3S_VERSION, partial(notify_ready, notify_socket)))
 
 
 def notify_ready(address: str) -> None:
     with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
         notices.sendto(b"READY=1", address.replace("@", "\0"))
-    time.sleep(1)  # systemd finds the unit by its sender, which must still exist
 
 
 def k0s(command: str, *arguments: str) -> None:

@@ -29,7 +29,7 @@ PACKAGES = "systemd-sysv,dbus,iproute2,procps,sudo,python3,curl,ca-certificates"
 MODULES = (
     *("conformance/distributions/stand_ins.py", "conformance/distributions/service_managers.py"),
     *("conformance/distributions/k3s_bootstrap.py", "tests/support/distributions.py"),
-    "conformance/distributions/microk8s_stand_in.py",
+    *("conformance/distributions/microk8s_stand_in.py", "conformance/distributions/k3s_server.py"),
 )
 PROGRAMS = (
     *(BUILD_DIR / name for name in ("etcdctl", "kine", "kube-apiserver")),
@@ -45,7 +45,7 @@ def bare_disk(*more_packages: str) -> Path:
 def debian_disk(
     more_packages: Sequence[str], add: Callable[[Path], None], inputs: Sequence[Path]
 ) -> Path:
-    """`add` puts K3s below a root. The disk is cached until one of these files or folders changes."""
+    """`add` puts K3s below a root. The disk is cached until a file of `inputs` changes."""
     packages = ",".join((PACKAGES, *more_packages))
     digest = hashlib.sha256(packages.encode())
     for each in (Path(__file__), FILES, *inputs):

@@ -15,9 +15,8 @@ from conformance.real_cluster.production_steps import run
 
 INSTALLER = "curl -sfL https://get.k3s.io |"
 KUBECONFIG = "/etc/rancher/k3s/k3s.yaml"
-ENCRYPT = (
-    "echo 'secrets-encryption: true' | sudo install -D -m 644 /dev/stdin /etc/rancher/k3s/config.yaml"
-)
+CONFIG = "/etc/rancher/k3s/config.yaml"
+ENCRYPT = f"echo 'secrets-encryption: true' | sudo install -D -m 644 /dev/stdin {CONFIG}"
 NEW_AUTHORITIES = f"""
 mkdir -p /root/new-ca/tls && cd /root/new-ca/tls
 for name in server-ca client-ca; do
@@ -83,7 +82,9 @@ def check(lab: Lab) -> None:
     """Kubelets, controllers and every API server work, and every server can read each Secret."""
     first, since = servers(lab)[0], time.strftime("%FT%T", time.gmtime())
     for node in lab.nodes:  # a Node's condition may be from before a restore
-        renewed = f"k3s kubectl -n kube-node-lease get lease {node.name} -o jsonpath={{..renewTime}}"
+        renewed = (
+            f"k3s kubectl -n kube-node-lease get lease {node.name} -o jsonpath={{..renewTime}}"
+        )
         first.wait(f"[[ $({renewed}) > {since} ]]")
     first.wait("k3s kubectl wait --for=condition=Ready --timeout=5s nodes --all")
     production.check_objects(lab, servers(lab))

@@ -26,7 +26,8 @@ spec:
 def k3s_files(*flags: str) -> dict[str, str]:
     words = "".join(f"\t'{word}' \\\n" for word in (*flags, "--token", SECRET))
     start = f"ExecStart=k3s \\\n    server \\\n{words}"
-    return {K3S_UNIT: f"[Service]\nType=notify\nEnvironmentFile=-/{K3S_UNIT}.env\n{start}\n"}
+    service = f"[Service]\nType=notify\nRestart=always\nEnvironmentFile=-/{K3S_UNIT}.env"
+    return {K3S_UNIT: f"{service}\n{start}\n"}
 
 
 def k0s_files(*flags: str) -> dict[str, str]:
