@@ -1,5 +1,6 @@
 """Steps of the story `production` in which a member stays down, and K3s is or is not restarted."""
 
+from conformance.distributions.k3s_server import LOST
 from conformance.real_cluster import production
 from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.node import Node
@@ -45,11 +46,22 @@ def wait_for_check(node: Node) -> None:
 
 
 def wait_for_restart(node: Node) -> None:
-    """K3s has closed its port, and waits for its store."""
+    """K3s has closed its port, and cannot start without its store."""
     before = restarts(node)
     wait_until(lambda: restarts(node) > before, WAIT_SECONDS, every=1)
     node.wait("[[ -z $(ss -Hltn sport = 6443) ]]", 30)
-    wait_until(lambda: show(node, "k3s", "Job"), 30)
+    assert show(node, "k3s", "ActiveState") == "activating"
+
+
+def has_lost_a_lease(node: Node) -> bool:
+    return LOST in node.run("journalctl --unit k3s --output=cat")
+
+
+def hand_over_leases(node: Node, other: Node) -> None:
+    """A server that holds one would exit before kvshim restarts it."""
+    node.run("systemctl stop k3s")
+    other.wait(f"[[ $(k3s kubectl -n kube-system get leases) != *{node.name}_* ]]")
+    node.run("systemctl start k3s")
 
 
 def wait_for_cluster(lab: Lab) -> None:
@@ -60,10 +72,10 @@ def wait_for_cluster(lab: Lab) -> None:
 
 
 def stop_single_server(lab):
-    before = k3s_pid(lab[1])
+    """K3s exits by itself, and comes back with its store."""
     lab[1].run("systemctl stop kvshim")
     wait_for_check(lab[1])
-    assert (k3s_pid(lab[1]), restarts(lab[1])) == (before, 0)
+    assert (has_lost_a_lease(lab[1]), restarts(lab[1])) == (True, 0)
     lab[1].run("systemctl start kvshim")
 
 
@@ -104,20 +116,19 @@ def upgrade_and_stop_twice(lab):
 def lose_majority(lab):
     """The first starts slowly, the second is stopped with its K3s, and the third keeps failing."""
     one, two, three = lab.nodes
-    before = k3s_pid(one)
     two.run("systemctl stop kvshim k3s")
     add_fault(three, "[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTES=much\n")
     three.run("systemctl kill --signal=KILL kvshim")
     one.run("systemctl restart --no-block kvshim")
 
     wait_for_restart(three)
-    waiting = wait_until(lambda: k3s_pid(three).lstrip("0"), 30), restarts(three)
+    before = restarts(three)
     crashes = int(show(three, "kvshim", "NRestarts"))
     wait_until(lambda: int(show(three, "kvshim", "NRestarts")) > crashes + 13, 300, every=2)
 
-    assert (k3s_pid(three), restarts(three)) == waiting
+    assert restarts(three) == before
     assert show(one, "kvshim", "SubState") == "start"
-    assert (k3s_pid(one), restarts(one)) == (before, 0)
+    assert restarts(one) == 0
     assert (k3s_pid(two), show(two, "k3s", "Job"), restarts(two)) == ("0", "", 0)
     assert CHECK not in three.run("journalctl --unit kvshim")
     remove_fault(three)
@@ -131,6 +142,7 @@ def queue_behind_endless_start(lab):
     Here K3s's unit also wants the member's, yet its restart must not start a stopped member.
     """
     node = lab[1]
+    hand_over_leases(node, lab[2])
     wants = "[Unit]\nWants=kvshim.service\n"
     node.run(
         "install -D -m 644 /dev/stdin /run/systemd/system/k3s.service.d/wants.conf", input=wants

@@ -19,7 +19,7 @@ _OTHERS: Final = {
     "etc/kubernetes/manifests/kube-apiserver.yaml": (
         "kubeadm, which has its own steps: see docs/migrating.md#kubeadm"
     ),
-    "var/lib/rancher/rke2": f"RKE2, {_BY_HAND}",
+    "var/lib/rancher/rke2": "RKE2, which cannot be moved: docs/kubernetes.md covers a new cluster",
     "var/snap/k8s": f"Canonical Kubernetes, {_BY_HAND}",
     "var/lib/rancher/k3s/server": f"K3s without the systemd service k3s, {_BY_HAND}",
     "var/lib/k0s/pki/admin.conf": f"k0s without the systemd service k0scontroller, {_BY_HAND}",

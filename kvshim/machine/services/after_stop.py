@@ -75,9 +75,10 @@ def restart_k3s(seconds: float) -> None:
         return
     _log(
         f"Restarting K3s, because kvshim on this machine has been down for {seconds:.0f} seconds."
-        " K3s will wait for it, and agents will use the other servers. Run `sudo kvshim status`."
+        " Until it is back, K3s cannot start, and agents use the other servers."
+        " Run `sudo kvshim status`."
     )
-    # K3s's start waits for its store. If its unit wants kvshim's, that must not start the node.
+    # K3s's start is ordered after the node's. If its unit wants kvshim's, that must not start the node.
     done = systemctl("try-restart", "--no-block", "--job-mode=ignore-requirements", _K3S)
     if done.returncode:
         _log(f"Cannot restart K3s: {done.stderr}")

@@ -209,7 +209,7 @@ def test_servers_without_masterleases_are_found_by_name(tmp_path):
 
 REFUSED = {
     "docs/migrating.md#kubeadm": {"etc/kubernetes/manifests/kube-apiserver.yaml": ""},
-    "RKE2": {"var/lib/rancher/rke2/a": ""},
+    "RKE2, which cannot be moved": {"var/lib/rancher/rke2/a": ""},
     "K3s agent": {"var/lib/rancher/k3s/agent/a": ""},
     "no K3s": {},
     "--distribution": k3s_files() | k0s_files(),
