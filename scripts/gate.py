@@ -270,6 +270,7 @@ def _choose(names: list[str]) -> list[str]:
                 f"{part} has failed, and is no longer a part: rename or delete its line in"
                 f" {RESULTS}, and delete {FOLDER / part}.json"
             )
+    runs = {name: part for name, part in runs.items() if part.can_run}
     match names:
         case ["all"]:
             return list(runs)

@@ -46,6 +46,12 @@ class Part:
     cases: dict[str, str] = field(default_factory=dict)
     debian: str = ""
     large: bool = False
+    variables: str = ""
+
+    @property
+    def can_run(self) -> bool:
+        """Whether the variables that it needs are set."""
+        return all(map(os.environ.get, self.variables.split()))
 
     @property
     def is_in_gate(self) -> bool:

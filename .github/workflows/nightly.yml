@@ -1,5 +1,6 @@
 # `make test-all`, one job for each part or case. Some exceed a standard runner's memory or disk.
 # Those run only if the repository's variable LARGE_RUNNER names a larger one.
+# The parts `k3s-*` test K3s's latest release.
 name: Nightly
 
 on:
@@ -64,5 +65,11 @@ jobs:
     with:
       runner: ${{ contains(fromJSON(needs.parts.outputs.large), matrix.part) && vars.LARGE_RUNNER || 'ubuntu-24.04' }}
       command: >-
-        make programs/parts
+        case ${{ matrix.part }} in k3s-*)
+        export K3S=/opt/k3s-release/k3s K3S_INSTALLER=/opt/k3s-release/install.sh
+        && release=https://github.com/k3s-io/k3s/releases/latest/download
+        && curl -fsSL --retry 3 --create-dirs -o $K3S $release/k3s -o $K3S_INSTALLER https://get.k3s.io
+        && curl -fsSL --retry 3 $release/sha256sum-amd64.txt | grep ' k3s$' | (cd ${K3S%/*} && sha256sum -c);;
+        esac
+        && make programs/parts
         && make test-all STRICT_SKIPS=1 PART=${{ matrix.part }} SEED=${{ needs.parts.outputs.seed }}

@@ -204,6 +204,13 @@ def test_rotation_takes_a_failed_part_then_a_new_one_then_the_oldest():
     assert [make("test-oldest")[1] for _ in range(2)] == ["green", "red"]
 
 
+def test_rotation_passes_over_a_part_whose_variables_are_not_set():
+    add_part('pink = {run = [], variables = "PINK"}')
+    assert "pink" not in make("test-all PART=all STRICT_SKIPS=1")[1]
+    assert make("test-oldest")[1] != "pink"
+    assert make("test-oldest PINK=1") == (True, "pink")
+
+
 def test_gate_prints_the_age_of_a_rotating_result():
     make("test-oldest")
     backdate("red", 30)
