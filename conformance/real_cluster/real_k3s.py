@@ -55,6 +55,11 @@ def password(node: Node) -> str:
     return node.read(str(TOKEN)).strip().rpartition(":")[2]
 
 
+def accepts(node: Node, token: str) -> bool:
+    ask = "curl -sk -o /dev/null -w '%{http_code}' -K - https://127.0.0.1:6443/v1-k3s/config"
+    return {"200": True, "401": False}[node.wait(f"echo user = server:{token} | {ask}")]
+
+
 def install_as_printed(lab: Lab, node: Node, output: str) -> None:
     """The line must need nothing from the operator."""
     (line,) = re.findall(rf"(?m)^ *({re.escape(INSTALLER)} .*)$", output)
@@ -111,13 +116,12 @@ def restart(lab: Lab, nodes: Sequence[Node]) -> None:
 
 
 def rotate_token(lab: Lab) -> None:
-    """By K3s's manual, every other server then needs the new token, and a restart."""
+    """The other servers need only a restart, at which they get the sealed token."""
     first, *others = servers(lab)
     new = f"made-up-token-{time.time():.0f}"
     run(lab, first, f"sudo k3s token rotate --new-token {new}")
-    for node in others:
-        run(lab, node, f"echo {new} | sudo tee {TOKEN}")
     restart(lab, others)
+    assert {password(node) for node in servers(lab)} == {new}
 
 
 def rotate_keys(lab: Lab) -> None:

@@ -2,7 +2,8 @@
 
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -19,6 +20,7 @@ from conformance.real_cluster.production import BUCKET, KEY_QUESTION, LOCAL, log
 from conformance.real_cluster.production_steps import RPO_SECONDS, entries, keep_key, run, set_up
 from conformance.real_cluster.real_k3s import ENCRYPT, INSTALLER, RootShell, agents, servers
 from conformance.real_cluster.story import Story
+from kvshim.machine.facts.verdict import NEEDS_ATTENTION
 from tests.support.messages import says, wording
 
 STALL_SECONDS = 25
@@ -112,84 +114,97 @@ def restart_waits_for_no_lease(lab):
 # -- Restores
 
 
-def go_back_across(lab: Lab, *rotations: Callable[[Lab], None]) -> None:
-    """The restore takes back the keys and the CAs, but never the token."""
-    first, *others = servers(lab)
-    authority = first.read(f"{K3S}/tls/server-ca.crt")
+@contextmanager
+def taken_back(lab: Lab, *rotations: Callable[[Lab], None]) -> Iterator[str]:
+    """Yields the command that restores. That takes back the keys and CAs, but never the token."""
+    authority, old = lab[1].read(f"{K3S}/tls/server-ca.crt"), real_k3s.password(lab[1])
     time.sleep(4)
     moment = time.time()
     time.sleep(4)
     lab.ledger.allow_loss(moment - 2, float("inf"))
-    first.run("k3s kubectl create configmap mistake")
+    lab[1].run("k3s kubectl create configmap mistake")
     for rotate in rotations:
         rotate(lab)
-    token = real_k3s.password(first)
+    new = real_k3s.password(lab[1])
     time.sleep(RPO_SECONDS)
 
-    for node in others:
-        run(lab, node, block("restore-stop").strip())
-    with log_in(lab, first) as shell:
-        age = f"{time.time() - moment:.0f}s"
-        output = set_up(lab, shell, block("restore-guided", {"1h": age}).strip())
-        assert shell.asked == [KEY_QUESTION]
-    for node, line in zip(others, printed(output, "join"), strict=True):
-        with log_in(lab, node) as shell:
-            set_up(lab, shell, line)
-            assert shell.asked == [KEY_QUESTION]
-    real_k3s.restart(lab, agents(lab))
+    at = time.strftime("%FT%TZ", time.gmtime(moment))
+    yield block("restore-guided").strip().replace("'1h ago'", at)
 
     lab.ledger.record.allowed_losses[-1] = (moment - 2, time.time())
+    real_k3s.restart(lab, agents(lab))
     check(lab)
-    assert not first.succeeds("k3s kubectl get configmap mistake")
+    assert not lab[1].succeeds("k3s kubectl get configmap mistake")
     for node in servers(lab):
-        assert real_k3s.password(node) == token
+        assert real_k3s.password(node) == new
+        assert (real_k3s.accepts(node, new), real_k3s.accepts(node, old)) == (True, old == new)
         assert node.read(f"{K3S}/tls/server-ca.crt") == authority
         assert not node.succeeds("grep -rE '^token(-file)?:' /etc/rancher/k3s")
 
 
-def go_back(lab):
-    go_back_across(lab)
+def go_back(lab, *rotations):
+    first, *others = servers(lab)
+    with taken_back(lab, *rotations) as restore:
+        for node in others:
+            run(lab, node, block("restore-stop").strip())
+        with log_in(lab, first) as shell:
+            output = set_up(lab, shell, restore)
+            assert shell.asked == [KEY_QUESTION]
+        for node, line in zip(others, printed(output, "join"), strict=True):
+            with log_in(lab, node) as shell:
+                set_up(lab, shell, line)
+                assert shell.asked == [KEY_QUESTION]
 
 
 def across_token(lab):
-    """The old token may have leaked, so it must stay dead."""
-    old = real_k3s.password(lab[1])
-    go_back_across(lab, real_k3s.rotate_token)
-    ask = "curl -sk -o /dev/null -w '%{http_code}' -K - https://127.0.0.1:6443/v1-k3s/config"
-    for node in servers(lab):
-        tokens = (old, real_k3s.password(node))
-        assert [node.run(ask, input=f"user = server:{x}") for x in tokens] == ["401", "200"]
+    go_back(lab, real_k3s.rotate_token)
 
 
 def across_keys(lab):
-    go_back_across(lab, real_k3s.rotate_keys)
+    go_back(lab, real_k3s.rotate_keys)
 
 
 def across_authorities(lab):
-    go_back_across(lab, real_k3s.rotate_authorities)
+    go_back(lab, real_k3s.rotate_authorities)
 
 
 def across_all(lab):
-    go_back_across(lab, real_k3s.rotate_token, real_k3s.rotate_keys, real_k3s.rotate_authorities)
+    go_back(lab, real_k3s.rotate_token, real_k3s.rotate_keys, real_k3s.rotate_authorities)
 
 
-def bare_machines(lab):
+def restore_on_bare_machines(lab: Lab, command: str) -> None:
     """All servers are lost. The operator has the bucket and the key, and nothing else."""
-    time.sleep(RPO_SECONDS)
-    began, lost = time.time(), servers(lab)
+    lost = servers(lab)
     lab.each(lost, Node.cut_power)
-    lab.ledger.allow_loss(began - RPO_SECONDS)
     for node in lost:
         lab.destroy(node)
     lab.notes["transcript"].append(f"# Destroyed, and replaced by bare machines: {lost}\n")
     first, *others = add_machines(lab, *(node.number for node in lost))
     with log_in(lab, first) as shell:
-        output = set_up(lab, shell, block("production-restore").strip())
+        output = shell.run(command, (0, NEEDS_ATTENTION) if "--at" in command else (0,))
     real_k3s.install_as_printed(lab, first, output)
+    first.wait("kvshim status --check")
     for node, line in zip(others, printed(output, "join"), strict=True):
         join(lab, node, line)
+
+
+def bare_machines(lab):
+    time.sleep(RPO_SECONDS)
+    began = time.time()
+    restore_on_bare_machines(lab, block("production-restore").strip())
+    lab.ledger.allow_loss(began - RPO_SECONDS, began + 5)
     real_k3s.restart(lab, agents(lab))
     check(lab)
+
+
+def bare_machine_across_token(lab):
+    """The cluster gets its bucket and key only now."""
+    lab.notes["destination"] = BUCKET
+    with log_in(lab, lab[1]) as shell:
+        set_up(lab, shell, f"sudo kvshim setup --backup-to {BUCKET}")
+        keep_key(lab, shell)
+    with taken_back(lab, real_k3s.rotate_token) as restore:
+        restore_on_bare_machines(lab, restore)
 
 
 # -- Moves
@@ -254,7 +269,7 @@ def tell(story: Story, destination: str, *steps) -> None:
 
 @pytest.mark.nightly(part="k3s-one")
 def test_k3s_one(story):
-    rotations = (across_token, across_keys, across_authorities)
+    rotations = (across_token, across_keys, across_authorities, bare_machine_across_token)
     tell(story, LOCAL, on_sqlite, move, stall, restart_waits_for_no_lease, *rotations)
 
 
