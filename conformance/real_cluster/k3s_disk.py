@@ -37,6 +37,8 @@ def _add_k3s(root: Path) -> None:
     host.run("install", _named("K3S"), home / "k3s")
     shutil.copy(_named("K3S_INSTALLER"), home / "own-install.sh")
     if (shim := _named("K3S").with_name(SHIM)).exists():
+        (home / "k3s").rename(home / "plain")
+        host.run("install", home / "launcher.sh", home / "k3s")
         host.run("install", shim, commands)
         (commands / "containerd").symlink_to("/opt/k3s/k3s")
     (root / "opt/cni").mkdir()

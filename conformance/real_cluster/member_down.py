@@ -4,11 +4,12 @@ from conformance.distributions.k3s_server import LOST
 from conformance.real_cluster import production
 from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.node import Node
-from kvshim.machine.services.after_stop import DOWN_SECONDS, DROP_IN
+from kvshim.machine.services.after_stop import DOWN_SECONDS
 from tests.support.messages import says, wording
 from tests.support.waiting import wait_until
 
 CHECK = "kvshim-after-stop"
+DROP_IN = "/etc/systemd/system/kvshim.service.d/k3s.conf"
 FAULT = "/run/systemd/system/kvshim.service.d/fault.conf"
 WAIT_SECONDS = DOWN_SECONDS + 60
 
@@ -84,8 +85,8 @@ def set_up_older_node(lab):
     node = lab[1]
     node.run(f"rm {DROP_IN}; systemctl daemon-reload")
     before = show(node, "kvshim", "MainPID")
-    assert str(DROP_IN) in node.run("kvshim setup --dry-run")
-    assert not node.path(str(DROP_IN)).exists()
+    assert DROP_IN in node.run("kvshim setup --dry-run")
+    assert not node.path(DROP_IN).exists()
     node.run("kvshim setup")
     assert show(node, "kvshim", "MainPID") == before
     assert CHECK in show(node, "kvshim", "ExecStopPost")

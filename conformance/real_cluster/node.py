@@ -28,8 +28,7 @@ CONTROL_PLANES = (1, 2, 3, 4)
 LOOP_MAJOR = 7
 OUTPUT_CHARACTERS_MAX = 4000
 SHELL = (
-    *("env", "-i", "HOME=/root", "KUBECONFIG=/etc/kubernetes/admin.conf"),
-    "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
+    *("HOME=/root", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"),
     *("env", "--chdir=/root", "bash", "-e", "-o", "pipefail", "-c"),
 )
 
@@ -210,7 +209,9 @@ class Node:
         return self._init
 
     def _enter(self) -> list[str]:
-        return ["nsenter", "--all", f"--target={self._running()}", *SHELL]
+        has_kubeadm = self.path("/usr/bin/kubeadm").exists()
+        variables = ["KUBECONFIG=/etc/kubernetes/admin.conf"] if has_kubeadm else []
+        return ["nsenter", "--all", f"--target={self._running()}", "env", "-i", *variables, *SHELL]
 
     def _find_systemd(self) -> int | None:
         """Its pid. Before systemd runs, the node's root is still the host's."""
