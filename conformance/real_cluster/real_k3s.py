@@ -55,9 +55,11 @@ def password(node: Node) -> str:
     return node.read(str(TOKEN)).strip().rpartition(":")[2]
 
 
-def accepts(node: Node, token: str) -> bool:
-    ask = "curl -sk -o /dev/null -w '%{http_code}' -K - https://127.0.0.1:6443/v1-k3s/config"
-    return {"200": True, "401": False}[node.wait(f"echo user = server:{token} | {ask}")]
+def logins(node: Node, token: str) -> list[str]:
+    """The HTTP codes that a new server and a new agent get with this token."""
+    ask = "curl -sk -o /dev/null -w '%{http_code}' https://127.0.0.1:6443/v1-k3s"
+    pages = {"server": "encrypt/status", "node": "config"}
+    return [node.wait(f"{ask}/{page} --user {user}:{token}") for user, page in pages.items()]
 
 
 def install_as_printed(lab: Lab, node: Node, output: str) -> None:

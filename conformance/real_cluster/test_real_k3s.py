@@ -137,7 +137,8 @@ def taken_back(lab: Lab, *rotations: Callable[[Lab], None]) -> Iterator[str]:
     assert not lab[1].succeeds("k3s kubectl get configmap mistake")
     for node in servers(lab):
         assert real_k3s.password(node) == new
-        assert (real_k3s.accepts(node, new), real_k3s.accepts(node, old)) == (True, old == new)
+        assert real_k3s.logins(node, new) == ["200", "200"]
+        assert old == new or real_k3s.logins(node, old) == ["401", "401"]
         assert node.read(f"{K3S}/tls/server-ca.crt") == authority
         assert not node.succeeds("grep -rE '^token(-file)?:' /etc/rancher/k3s")
 
