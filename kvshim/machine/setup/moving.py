@@ -219,6 +219,6 @@ def _preview(
         yield from wrapped(text, "  - ")
     yield ""
     yield from wrapped(
-        f"This is experimental. It was tested with a real API server, but not with {name} itself,"
-        " and without pods (docs/limits.md#what-is-tested)."
+        f"This is experimental. It was not tested with a release of {name}"
+        " (docs/limits.md#what-is-tested)."
     )
