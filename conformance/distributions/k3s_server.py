@@ -6,6 +6,7 @@ As in K3s, the API server listens on loopback, behind the supervisor's port.
 import asyncio
 import base64
 import json
+import os
 import re
 import secrets
 import socket
@@ -96,7 +97,8 @@ class K3sServer:
                 if await self._call(*(("PUT", path) if lease else ("POST", LEASES)), body):
                     renewed_at = time.monotonic()
             await asyncio.sleep(period)
-        sys.exit(f"{LOST} for {name}")
+        print(f"{LOST} for {name}", flush=True)
+        os._exit(1)
 
     async def _call(self, method: str, path: str, body: dict | None = None) -> dict:
         """The API server's answer, or nothing if it has failed."""
