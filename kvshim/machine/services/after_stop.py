@@ -78,7 +78,7 @@ def restart_k3s(seconds: float) -> None:
         " Until it is back, K3s cannot start, and agents use the other servers."
         " Run `sudo kvshim status`."
     )
-    # K3s's start is ordered after the node's. If its unit wants kvshim's, that must not start the node.
+    # K3s's start may wait for the node's. If its unit wants kvshim's, that must not start it.
     done = systemctl("try-restart", "--no-block", "--job-mode=ignore-requirements", _K3S)
     if done.returncode:
         _log(f"Cannot restart K3s: {done.stderr}")
