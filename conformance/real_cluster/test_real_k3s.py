@@ -170,7 +170,8 @@ def across_authorities(lab):
 
 
 def across_all(lab):
-    go_back(lab, real_k3s.rotate_token, real_k3s.rotate_keys, real_k3s.rotate_authorities)
+    """The token comes last: until a restart, K3s's own commands fail with the new one."""
+    go_back(lab, real_k3s.rotate_keys, real_k3s.rotate_authorities, real_k3s.rotate_token)
 
 
 def restore_on_bare_machines(lab: Lab, command: str) -> None:
