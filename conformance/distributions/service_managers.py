@@ -18,7 +18,9 @@ from contextlib import suppress
 from pathlib import Path
 
 UNITS, RUNNING, ENABLED = Path("/etc/systemd/system"), Path("/run/units"), Path("/etc/enabled")
-RESTARTING = 'while :; do "$@"; systemd-notify EXITED=1; sleep 5; done'
+K3S_STARTS = Path("/run/k3s-starts")
+"""It exists until K3s is ready."""
+RESTARTING = f'while :; do "$@"; touch {K3S_STARTS}; systemd-notify EXITED=1; sleep 5; done'
 """As with systemd, the start fails with the first attempt, and further ones follow."""
 
 
@@ -69,6 +71,7 @@ def start(unit: str, *, waits: bool) -> bool:
     command = [*as_user(settings.get("User", "root")), *shlex.split(settings["ExecStart"])]
     command = ["bash", "-c", 'SYSTEMD_EXEC_PID=$$ exec "$@"', "bash", *command]
     if unit == "k3s" and settings.get("Restart") == "always":
+        K3S_STARTS.touch()
         command = ["bash", "-c", RESTARTING, "bash", *command]
     os.umask(int(settings.get("UMask", "022"), 8))
     if settings.get("Type") != "notify" or not waits:
@@ -101,7 +104,8 @@ def systemctl(*arguments: str) -> bool:
     exists = (UNITS / f"{unit}.service").exists() or signal_unit(unit)
     if verb == "show":
         if "ActiveState" in names[0].split(",") and signal_unit(unit):
-            print("active" if "--value" in arguments else "ActiveState=active")
+            state = "activating" if unit == "k3s" and K3S_STARTS.exists() else "active"
+            print(state if "--value" in arguments else f"ActiveState={state}")
         return True
     answers = {"cat": True, "is-active": signal_unit(unit), "is-enabled": (ENABLED / unit).exists()}
     if not exists or verb in answers:

@@ -21,7 +21,7 @@ import yaml
 
 from conformance.distributions.k3s_bootstrap import CERT, K3S, KEY, TOKEN, Store, bootstrap
 from conformance.distributions.k3s_server import API_PORT, ELECTIONS, PORT, K3sServer
-from conformance.distributions.service_managers import as_user
+from conformance.distributions.service_managers import K3S_STARTS, as_user
 from tests.support.distributions import k0s_files
 
 K0S = Path("/var/lib/k0s")
@@ -212,6 +212,7 @@ def k3s(command: str, *arguments: str) -> None:
 
 
 def notify_ready(address: str) -> None:
+    K3S_STARTS.unlink(missing_ok=True)
     with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
         notices.sendto(b"READY=1", address.replace("@", "\0"))
 
