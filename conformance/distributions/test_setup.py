@@ -302,6 +302,7 @@ def test_migrated_node_keeps_its_clients_and_its_retention(boot, tmp_path):
         "KVSHIM_BACKUP_KEEP": "2000h",
         "KVSHIM_BACKUP_KEEP_DAILY": "744h",
     }
+    machine.run("mv /etc/rancher/k3s/config.yaml.d/zz-kvshim-leases.yaml /run")  # all that is new
     assert machine.run("cat /etc/rancher/k3s/*/*") == k3s
     machine.wait_ready()
     join(machine, second)
