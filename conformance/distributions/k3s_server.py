@@ -5,10 +5,11 @@ As in K3s, the API server listens on loopback, behind the supervisor's port.
 
 import asyncio
 import base64
+import hashlib
 import json
+import math
 import os
 import re
-import secrets
 import socket
 import ssl
 import subprocess
@@ -16,13 +17,14 @@ import sys
 import time
 import uuid
 from argparse import Namespace
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from http import HTTPStatus
 from http.client import HTTPException, HTTPSConnection
 
 from conformance.distributions.k3s_bootstrap import CERT, KEY, Store, password_on_disk, rotate_token
+from tests.support.waiting import async_wait_until
 
 PORT, API_PORT = 6443, 6444
 LOST = "leaderelection lost"
@@ -59,8 +61,8 @@ class K3sServer:
 
     async def _control(self, version: str, ready: Callable[[], None]) -> None:
         for page in ("/readyz", "/api/v1/namespaces/default"):
-            await _until(partial(self._call, "GET", page))
-        await _until(partial(self._register, version))
+            await async_wait_until(partial(self._call, "GET", page), math.inf, every=0.3)
+        await async_wait_until(partial(self._register, version), math.inf, every=0.3)
         ready()
         if self._given.elects:
             await asyncio.gather(*map(self._campaign, ELECTIONS))
@@ -130,18 +132,12 @@ class K3sServer:
 
     async def _rotate(self, head: bytes, reader: asyncio.StreamReader) -> HTTPStatus:
         size = int(re.search(rb"(?i)content-length: (\d+)", head)[1])
-        new = json.loads(await reader.readexactly(size))["newToken"] or secrets.token_hex(16)
+        invented = hashlib.sha256(password_on_disk().encode()).hexdigest()[:32]
+        new = json.loads(await reader.readexactly(size))["newToken"] or invented
         if b"Basic %s\r" % base64.b64encode(f"server:{password_on_disk()}".encode()) not in head:
             return HTTPStatus.UNAUTHORIZED
         rotate_token(self._store, new)
         return HTTPStatus.OK
-
-
-async def _until(attempt: Callable[[], Awaitable[object]]) -> None:
-    while True:
-        if await attempt():
-            return
-        await asyncio.sleep(0.3)
 
 
 async def _copy(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
