@@ -64,8 +64,10 @@ def runs_of(project, *command):
 def runs(tmp_path_factory):
     """The calls of pytest in each tier."""
     commands = {"ci": ".ci/run", "long": "make test-long", "parts": "make test-all"}
+    with_k3s = ("env", "K3S=k3s", "K3S_INSTALLER=install.sh")  # or its part is passed over
     return {
-        tier: runs_of(tmp_path_factory.mktemp(tier), *commands[tier].split()) for tier in commands
+        tier: runs_of(tmp_path_factory.mktemp(tier), *with_k3s, *command.split())
+        for tier, command in commands.items()
     }
 
 
