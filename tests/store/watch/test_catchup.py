@@ -1,6 +1,7 @@
 """Watchers that start at past revisions: fed from memory or the history, or refused."""
 
 import asyncio
+import gc
 import tracemalloc
 
 import pytest
@@ -362,6 +363,7 @@ def test_recent_events_count_their_objects_and_encoded_copies(
 ) -> None:
     monkeypatch.setattr(recent_events, "RECENT_BYTES_MAX", 200_000)
     kept = recent_events.RecentEvents(Revision(1))
+    gc.collect()  # empties Python's free lists, whose tuples would not be traced
     tracemalloc.start()
     try:
         for revision in map(Revision, range(1000, 2000)):
