@@ -27,7 +27,6 @@ _SIZES = {
     "cpu": "{listed_keys:,} objects of {value_bytes:,} bytes",
     "large lag start": "{large_objects:,} objects of {value_bytes:,} bytes",
     "idle calm": "no objects",
-    "inspect tenfold": "{inspected_objects:,} objects",
     "hour log": "{hour_rate} updates a second to {objects:,} objects for {hour_seconds:,.0f} s",
 }
 _USUAL_SIZE = "{objects:,} objects of {value_bytes:,} bytes"

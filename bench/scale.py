@@ -10,7 +10,6 @@ class Scale:
     objects: int = 5_000
     lone_objects: int = 2_000
     large_objects: int = 200_000
-    inspected_objects: int = 100_000
     value_bytes: int = 1024
     watchers: int = 100
     watch_rate: int = 200

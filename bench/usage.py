@@ -56,12 +56,25 @@ class Memory:
 
 def memory(pid: int) -> Memory:
     """Read the current memory of the process and of the children that it has now."""
-    parent, family = psutil.Process(pid), [pid]
-    for child in parent.children(recursive=True):
-        with suppress(psutil.NoSuchProcess):
-            if child.cmdline() != parent.cmdline():  # before `exec`, it shows its parent's memory
-                family.append(child.pid)
+    return _memory([pid, *_descendants(pid)])
 
+
+def memory_of_children() -> Memory:
+    """Read the current memory of all processes below this one."""
+    return _memory(_descendants(os.getpid()))
+
+
+def _descendants(pid: int) -> list[int]:
+    found = []
+    for child in psutil.Process(pid).children(recursive=True):
+        with suppress(psutil.NoSuchProcess):
+            # Before `exec`, a child shows its parent's memory.
+            if child.cmdline() != psutil.Process(child.ppid()).cmdline():
+                found.append(child.pid)
+    return found
+
+
+def _memory(family: Sequence[int]) -> Memory:
     def total(name: str) -> float:
         kib = 0
         for each in family:

@@ -4,6 +4,7 @@ import base64
 import json
 import zlib
 from datetime import datetime
+from functools import cache
 
 import google_crc32c
 
@@ -72,6 +73,7 @@ def _varint(number):
     return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + _varint(number >> 7)
 
 
+@cache
 def _names(message):
     rows = table().messages[message]
     return {each for _, name, kind, *_ in rows for each in ([name] if name else _names(kind))}
