@@ -12,6 +12,7 @@ from conformance.real_cluster.lab import Lab
 from conformance.real_cluster.network import OUTSIDE
 from conformance.real_cluster.node import Node
 from conformance.real_cluster.session import Session
+from conformance.real_cluster.story import Step, Story
 from tests.support.datastore import BUILD_DIR
 from tests.support.receiver import SECRET, Receiver
 from tests.support.waiting import repeating
@@ -94,6 +95,15 @@ def log_in(lab: Lab, node: Node) -> Session:
 def printed(output: str, command: str) -> list[str]:
     """The lines of a command's output that the operator is to paste."""
     return re.findall(rf"(?m)^ *(sudo kvshim {command} .*)$", output)
+
+
+def tell(story: Story, destination: str, *steps: Step) -> None:
+    """Run a story whose backups go to `destination`, and keep its transcript."""
+    story.lab.notes["destination"] = destination
+    try:
+        story.run(*steps)
+    finally:
+        save_transcript(story.lab, story.name)
 
 
 def save_transcript(lab: Lab, name: str) -> None:

@@ -172,11 +172,8 @@ def interrupt(lab: Lab, node: Node, command: str, point: str) -> str:
 
 
 def tell(story: Story, kind: str, destination: str, *steps) -> None:
-    story.lab.notes |= {"kind": kind, "destination": destination}
-    try:
-        story.run(own_store, *steps)
-    finally:
-        production.save_transcript(story.lab, story.name)
+    story.lab.notes["kind"] = kind
+    production.tell(story, destination, own_store, *steps)
 
 
 @pytest.mark.nightly(part="real-cluster-move")

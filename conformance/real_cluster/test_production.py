@@ -136,11 +136,9 @@ def uninstall(lab):
 
 def tell(story: Story, destination: str, *steps, alone=()) -> None:
     """The steps `alone` come before the second machine joins."""
-    story.lab.notes["destination"] = destination
-    try:
-        story.run(boot, first_machine, *alone, second_and_third, read_status, *steps)
-    finally:
-        production.save_transcript(story.lab, story.name)
+    production.tell(
+        story, destination, boot, first_machine, *alone, second_and_third, read_status, *steps
+    )
 
 
 @pytest.mark.nightly(part="real-cluster-production")

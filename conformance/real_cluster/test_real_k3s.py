@@ -19,7 +19,6 @@ from conformance.real_cluster.node import Node
 from conformance.real_cluster.production import BUCKET, KEY_QUESTION, LOCAL, log_in, printed
 from conformance.real_cluster.production_steps import RPO_SECONDS, entries, keep_key, run, set_up
 from conformance.real_cluster.real_k3s import ENCRYPT, INSTALLER, RootShell, agents, servers
-from conformance.real_cluster.story import Story
 from kvshim.machine.facts.verdict import NEEDS_ATTENTION
 from tests.support.messages import says, wording
 
@@ -261,26 +260,18 @@ def back_to_etcd(lab):
     assert not any(node.succeeds("systemctl is-active kvshim") for node in lab.nodes)
 
 
-def tell(story: Story, destination: str, *steps) -> None:
-    story.lab.notes["destination"] = destination
-    try:
-        story.run(*steps)
-    finally:
-        production.save_transcript(story.lab, story.name)
-
-
 @pytest.mark.nightly(part="k3s-one")
 def test_k3s_one(story):
     rotations = (across_token, across_keys, across_authorities, bare_machine_across_token)
-    tell(story, LOCAL, on_sqlite, move, stall, restart_waits_for_no_lease, *rotations)
+    production.tell(story, LOCAL, on_sqlite, move, stall, restart_waits_for_no_lease, *rotations)
 
 
 @pytest.mark.nightly(part="k3s-three")
 def test_k3s_three(story):
     new_cluster = (first_server, second_and_third, agent, check, probes)
-    tell(story, BUCKET, *new_cluster, stall, go_back, across_all, bare_machines)
+    production.tell(story, BUCKET, *new_cluster, stall, go_back, across_all, bare_machines)
 
 
 @pytest.mark.nightly(part="k3s-etcd")
 def test_k3s_etcd(story):
-    tell(story, LOCAL, on_embedded_etcd, follow_plan, back_to_etcd)
+    production.tell(story, LOCAL, on_embedded_etcd, follow_plan, back_to_etcd)

@@ -275,11 +275,7 @@ def restore_from_copy(lab):
 
 
 def tell(story: Story, destination: str, *steps) -> None:
-    story.lab.notes["destination"] = destination
-    try:
-        story.run(boot, first_machine, *steps)
-    finally:
-        production.save_transcript(story.lab, story.name)
+    production.tell(story, destination, boot, first_machine, *steps)
 
 
 @pytest.mark.nightly(part="real-cluster-restore")

@@ -17,7 +17,6 @@ from conformance.real_cluster.node import Node
 from conformance.real_cluster.production import LOCAL, SHARE, log_in, printed
 from conformance.real_cluster.production_steps import run
 from conformance.real_cluster.session import Session
-from conformance.real_cluster.story import Story
 from kvshim.admin.status_codes import StatusCode
 from kvshim.machine.facts.verdict import NEEDS_ATTENTION
 from tests.support.messages import says, wording
@@ -237,17 +236,9 @@ def change_two_members_apart(lab):
     assert "30h" in retention(lab[1])
 
 
-def tell(story: Story, destination: str, *steps) -> None:
-    story.lab.notes["destination"] = destination
-    try:
-        story.run(*steps)
-    finally:
-        production.save_transcript(story.lab, story.name)
-
-
 @pytest.mark.nightly(part="real-cluster-production")
 def test_reinstalls(story):
-    tell(
+    production.tell(
         story,
         LOCAL,
         k3s_before_setup,
@@ -260,12 +251,12 @@ def test_reinstalls(story):
 
 @pytest.mark.nightly(part="real-cluster-production")
 def test_setup_by_mistake(story):
-    tell(story, SHARE, first_machine, setup_in_place_of_a_join, join_behind_a_firewall)
+    production.tell(story, SHARE, first_machine, setup_in_place_of_a_join, join_behind_a_firewall)
 
 
 @pytest.mark.nightly(part="real-cluster-production")
 def test_clones_and_missed_changes(story):
-    tell(
+    production.tell(
         story,
         LOCAL,
         first_machine,
