@@ -18,6 +18,12 @@ HEALTH_SECONDS: Final = 5.0
 """A connection to a member counts as healthy after this long: etcd's `HealthInterval`."""
 
 
+def prefix_end(prefix: bytes) -> bytes | None:
+    """The first key after all that begin with `prefix`; None if there is none."""
+    body = prefix.rstrip(b"\xff")
+    return body[:-1] + bytes([body[-1] + 1]) if body else None
+
+
 class KeyRange(NamedTuple):
     """Keys from `start` up to, not including, `end`.
 
@@ -38,6 +44,11 @@ class KeyRange(NamedTuple):
             return cls(key, None)
         return cls(key, range_end)
 
+    @classmethod
+    def of_prefix(cls, prefix: bytes) -> KeyRange:
+        """All keys that begin with `prefix`."""
+        return cls(prefix, prefix_end(prefix))
+
     @property
     def is_single(self) -> bool:
         """True when the range can contain only one key."""
@@ -46,8 +57,7 @@ class KeyRange(NamedTuple):
     @property
     def is_prefix(self) -> bool:
         """True when the range is all keys that begin with `start`."""
-        body = self.start.rstrip(b"\xff")
-        return self.end == (body[:-1] + bytes([body[-1] + 1]) if body else None)
+        return self.end == prefix_end(self.start)
 
     @property
     def is_empty(self) -> bool:

@@ -107,8 +107,7 @@ class Selection:
 
     @classmethod
     def of_prefix(cls, prefix: bytes) -> Selection:
-        stem = prefix.rstrip(b"\xff")
-        return cls(KeyRange(prefix, stem[:-1] + bytes([stem[-1] + 1]) if stem else None))
+        return cls(KeyRange.of_prefix(prefix))
 
     def contains(self, key: bytes) -> bool:
         return self.keys.contains(key) and (self.accepts is None or self.accepts(key))

@@ -146,7 +146,7 @@ class PagedReader:
 
     def with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
         """The present keys that begin with a prefix, whose last byte is not 0xff."""
-        keys = KeyRange(prefix, prefix[:-1] + bytes([prefix[-1] + 1]))
+        keys = KeyRange.of_prefix(prefix)
         for key, revision, sub, created, version, lease, _ in self.entries(
             keys, self.revisions()[1]
         ):

@@ -14,7 +14,7 @@ import grpc
 from google.protobuf.message import Message
 
 from kvshim.base.errors import KvshimError, os_errors_as
-from kvshim.base.types import KeyValue, LeaseID, Revision
+from kvshim.base.types import KeyValue, LeaseID, Revision, prefix_end
 from kvshim.config.url import is_local
 from kvshim.pb.etcd import kv_pb2, rpc_pb2
 from kvshim.serving.transport.client.connect_diagnosis import diagnose
@@ -95,8 +95,8 @@ class EtcdSource:
         return self._call("KV/Range", rpc_pb2.RangeRequest(key=key), rpc_pb2.RangeResponse)
 
     def values(self, prefix: bytes) -> list[KeyValue]:
-        """The keys that begin with a prefix, whose last byte is not 0xff."""
-        return list(self.present_keys((prefix, prefix[:-1] + bytes([prefix[-1] + 1])))[2])
+        """The keys that begin with a prefix."""
+        return list(self.present_keys((prefix, prefix_end(prefix) or b"\x00"))[2])
 
     def txn(self, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
         return self._call("KV/Txn", request, rpc_pb2.TxnResponse)
