@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 from kvshim.advice.machine import Machine
 from kvshim.backup.destination.destinations import DestinationError
+from kvshim.backup.restore.restore_plan import RestorePlan
 from kvshim.backup.restore.restore_selection import BackupNotFound
 from kvshim.base.advice import Step, under
 from kvshim.base.cancellation import run_cancellable
@@ -172,8 +173,9 @@ def _restore_node(
         check_new_destination(dialog, backup.url, credentials)
         _require_key_choice(node, "", replace(request.choice, key_files=()))
     peers = _recorded_peers(data_dir)
-    restored = _preview(dialog, source, request.choice, data_dir, has_peers=bool(peers))
-    tokens = RestoreTokens.before(dialog, source, request.choice, data_dir, restored)
+    choice = request.choice
+    plan, restored = _preview(dialog, source, choice, data_dir, has_peers=bool(peers))
+    tokens = RestoreTokens.before(dialog, source, choice, data_dir, plan=plan, restored=restored)
     _refuse_running(request, node, peers)
     if not request.is_confirmed:
         kept, start = data_dir / BACKUPS_NAME, node_units.start_command(kind)
@@ -197,7 +199,7 @@ def _restore_node(
 
 def _preview(
     dialog: Dialog, source: str, choice: Choice, data_dir: Path, *, has_peers: bool
-) -> K3sBootstrap | None:
+) -> tuple[RestorePlan, K3sBootstrap | None]:
     """Raises `KvshimError` if the state cannot be restored."""
     others_have_backups = has_peers and is_service_backup_dir(source)
     restored = None
@@ -214,7 +216,7 @@ def _preview(
     if not choice.is_newest:
         dialog.say(_GITOPS)
     require_space_for(plan, data_dir)
-    return restored
+    return plan, restored
 
 
 def _recorded_peers(data_dir: Path) -> list[Peer]:
@@ -265,7 +267,9 @@ def _restore_on_bare_machine(
         members, restored = recorded(dialog, plan)
         _refuse_running(replace(request, source=source), node, list(map(Peer.of, members)))
         refuse_beside_sender(source, plan.family, dialog.say)
-    tokens = RestoreTokens.before(dialog, source, choice, node.config.data_dir, restored)
+    tokens = RestoreTokens.before(
+        dialog, source, choice, node.config.data_dir, plan=plan, restored=restored
+    )
     if node.config.backup:
         destination, of_destination = node.config.backup.url, of_source
         check_new_destination(dialog, destination, of_destination)

@@ -48,10 +48,11 @@ class RestoreTokens:
         source: str,
         choice: Choice,
         data_dir: Path,
+        *,
+        plan: RestorePlan,
         restored: K3sBootstrap | None,
     ) -> Self:
         """Check and ask. `restored` is None if the backup has not been read yet."""
-        plan = run_cancellable(choice.plan(dialog, source))
         present = K3sBootstrap.of_node(data_dir)
         if restored is None and (present.token_hash or not choice.is_newest or _k3s().has_run):
             restored = recorded(dialog, plan)[1]
