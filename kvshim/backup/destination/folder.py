@@ -34,6 +34,7 @@ from kvshim.backup.destination.folder_owner import as_owner
 from kvshim.backup.destination.local_files import created, received, size_of
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout, stop_if_abandoned
 from kvshim.base.files import rename_unsynced, sync
+from kvshim.base.write_out import prepare_rename
 from kvshim.store.backend.disk_reserve import disk_usage
 from raft.paths import exists, is_dir
 
@@ -308,7 +309,7 @@ class Folder:
         try:
             with created(draft) as file:
                 file.writelines(chunks)
-            sync(draft)
+            prepare_rename(draft)
             self._move(draft, target)
         except BaseException:
             with suppress(OSError):

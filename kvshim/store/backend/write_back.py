@@ -4,16 +4,15 @@ A sync queues all of them at once, and the log's next sync waits for the last on
 nothing durable, and replaces no sync. For the thread that runs the checkpoint.
 """
 
-import ctypes
 import errno
-import os
 import time
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 import apsw
 
 from kvshim.base.errors import StorageError
+from kvshim.base.write_out import CAN_WRITE_OUT, write_out
 from kvshim.store.backend.options import BackendOptions
 from kvshim.store.backend.session import storage_error
 from kvshim.store.backend.sqlite_file import ObservedCheckpoints, descriptor_of
@@ -27,9 +26,6 @@ STEP_RUNS_MAX: Final = 128
 RUN_BYTES_MAX: Final = 128 << 10
 """Adjacent pages up to this size count as one request to the disk."""
 
-_WRITE_AND_WAIT: Final = 7
-"""All three flags of Linux's `sync_file_range`."""
-
 
 class PacedCheckpoints:
     """Runs the passive checkpoints of `db`; without pacing where the system has no means for it."""
@@ -41,10 +37,8 @@ class PacedCheckpoints:
         self._page_size: int = writer.pragma("page_size")
         # Linux reports a failed write once to each descriptor, and the sync of `db` must see it.
         self._descriptor = descriptor_of(writer)
-        self._sync_range: Any = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
         self._observed: ObservedCheckpoints | None = None
-        if options.is_durable and self._descriptor is not None and self._sync_range is not None:
-            self._sync_range.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_int]
+        if options.is_durable and self._descriptor is not None and CAN_WRITE_OUT:
             with suppress(Exception):  # whatever prevents it, plain checkpoints are correct too
                 self._observed = ObservedCheckpoints(db, self._write_back)
 
@@ -70,13 +64,14 @@ class PacedCheckpoints:
             step = min(2 * step, STEP_RUNS_MAX) if is_fast else max(step // 2, STEP_RUNS_MIN)
 
     def _write_range(self, start: int, end: int) -> None:
-        if self._sync_range(self._descriptor, start, end - start, _WRITE_AND_WAIT) == 0:
-            return
-        code = ctypes.get_errno()
-        if code == errno.ENOSPC:
-            raise storage_error(apsw.FullError())
-        if code == errno.EIO:  # others, such as a sandbox's refusal, are left to the sync
-            raise StorageError(f"the store cannot be used: {os.strerror(code)}")
+        assert self._descriptor is not None
+        try:
+            write_out(self._descriptor, start, end - start)
+        except OSError as error:
+            if error.errno == errno.ENOSPC:
+                raise storage_error(apsw.FullError()) from error
+            if error.errno == errno.EIO:  # others, such as a sandbox's refusal, are the sync's
+                raise StorageError(f"the store cannot be used: {error.strerror}") from error
 
 
 def run_starts(pages: list[int], page_size: int) -> list[int]:

@@ -170,13 +170,12 @@ async def test_write_creates_nothing_where_the_folder_has_just_gone(
     path.mkdir()
     place = await Folder.open(path)
 
-    def sync(synced: Path) -> None:
-        if synced.parent.name == DRAFTS:
-            path.rename(tmp_path / "away")
-            if mount_point:
-                path.mkdir()
+    def unmount(_draft: Path) -> None:
+        path.rename(tmp_path / "away")
+        if mount_point:
+            path.mkdir()
 
-    monkeypatch.setattr(module, "sync", sync)
+    monkeypatch.setattr(module, "prepare_rename", unmount)
     with refused(wording("backup_folder.unmounted")):
         await place.put("c/copies/5", b"five")
     assert list(os.walk(path)) == [(str(path), [], [])] * mount_point

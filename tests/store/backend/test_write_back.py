@@ -1,7 +1,7 @@
 """A checkpoint gives the disk a few pages at a time, so that the log's syncs pass between them."""
 
-import ctypes
 import errno
+import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -12,6 +12,7 @@ import apsw
 import pytest
 
 from kvshim.base.errors import StorageError
+from kvshim.base.write_out import write_out
 from kvshim.store.backend import checkpointer, write_back
 from kvshim.store.backend.sqlite_file import ObservedCheckpoints, descriptor_of
 from kvshim.store.backend.write_back import STEP_RUNS_MIN, run_starts
@@ -38,19 +39,19 @@ def store(tmp_path: Path) -> Iterator[Store]:
         yield store
 
 
-def before_each_step(store: Store, function: Callable[[int, int, int], int | None]) -> None:
-    """Call `function` with the descriptor, start and size. It may return an error's number."""
-    paced = store.backend.checkpointer._passive
-    real = paced._sync_range
+@pytest.fixture
+def before_each_step(monkeypatch: pytest.MonkeyPatch):
+    """Calls a function with the descriptor, start and size. It may return an error's number."""
 
-    def sync_range(descriptor: int, start: int, size: int, flags: int) -> int:
-        if code := function(descriptor, start, size):
-            ctypes.set_errno(code)
-            return -1
-        assert real(descriptor, start, size, flags) == 0
-        return 0
+    def install(function: Callable[[int, int, int], int | None]) -> None:
+        def step(descriptor: int, start: int, size: int) -> None:
+            if code := function(descriptor, start, size):
+                raise OSError(code, os.strerror(code))
+            write_out(descriptor, start, size)
 
-    paced._sync_range = sync_range
+        monkeypatch.setattr(write_back, "write_out", step)
+
+    return install
 
 
 def changed_pages(before: bytes, after: bytes) -> list[int]:
@@ -60,7 +61,11 @@ def changed_pages(before: bytes, after: bytes) -> list[int]:
 
 @pytest.mark.parametrize(("seconds", "expected"), [(0, [STEP_RUNS_MIN] * 12), (3600, [16, 32, 64])])
 def test_steps_stay_small_on_a_slow_disk_and_grow_on_a_fast_one(
-    store: Store, monkeypatch: pytest.MonkeyPatch, seconds: float, expected: list[int]
+    store: Store,
+    before_each_step,
+    monkeypatch: pytest.MonkeyPatch,
+    seconds: float,
+    expected: list[int],
 ) -> None:
     monkeypatch.setattr(write_back, "STEP_SECONDS", seconds)
     before, steps = store.backend.path.read_bytes(), []
@@ -69,31 +74,33 @@ def test_steps_stay_small_on_a_slow_disk_and_grow_on_a_fast_one(
         runs = run_starts(changed_pages(before, store.backend.path.read_bytes()), PAGE)
         steps.append(sum(start <= run < start + size for run in runs))
 
-    before_each_step(store, count_runs)
+    before_each_step(count_runs)
     store.backend.checkpointer.run_once()
     assert steps == expected
 
 
-def test_steps_leave_write_errors_to_the_descriptor_that_syncs(store: Store) -> None:
+def test_steps_leave_write_errors_to_the_descriptor_that_syncs(
+    store: Store, before_each_step
+) -> None:
     used: set[int] = set()
-    before_each_step(store, lambda descriptor, *_: used.add(descriptor))
+    before_each_step(lambda descriptor, *_: used.add(descriptor))
     store.backend.checkpointer.run_once()
     assert used
     assert descriptor_of(store.backend._checkpoint_session.db) not in used
 
 
 @pytest.mark.parametrize("code", [errno.EIO, errno.ENOSPC])
-def test_failed_write_fails_the_checkpoint(store: Store, code: int) -> None:
+def test_failed_write_fails_the_checkpoint(store: Store, before_each_step, code: int) -> None:
     put(store, b"k", b"v", 7)
-    before_each_step(store, lambda *_: code)
+    before_each_step(lambda *_: code)
     with pytest.raises(StorageError):
         store.backend.checkpointer.run_once()
     assert store.durable_index() == 0
 
 
-def test_checkpoint_succeeds_where_steps_are_forbidden(store: Store) -> None:
+def test_checkpoint_succeeds_where_steps_are_forbidden(store: Store, before_each_step) -> None:
     put(store, b"k", b"v", 7)
-    before_each_step(store, lambda *_: errno.EPERM)
+    before_each_step(lambda *_: errno.EPERM)
     store.backend.checkpointer.run_once()
     assert store.durable_index() == 7
 
@@ -109,7 +116,7 @@ def test_checkpoint_succeeds_where_callbacks_are_forbidden(
 
 
 def test_writes_during_a_slow_copy_are_copied_before_the_restart_stops_writes(
-    store: Store, monkeypatch: pytest.MonkeyPatch
+    store: Store, before_each_step, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(checkpointer, "SLOW_COPY_SECONDS", 0.0)
     monkeypatch.setattr(checkpointer, "WAL_SLACK", 100)
@@ -121,7 +128,7 @@ def test_writes_during_a_slow_copy_are_copied_before_the_restart_stops_writes(
                 session.run("UPDATE scattered SET x = randomblob(3000) WHERE rowid % 4 = 0")
         starts.append(start)
 
-    before_each_step(store, write_once)
+    before_each_step(write_once)
     restarts = store.backend.checkpointer.restarts_total
     store.backend.checkpointer.run_once()
     assert starts != sorted(starts), "the file was not passed a second time"
