@@ -10,6 +10,9 @@ from typing import Final
 DEFAULT_PREFIX: Final = b"/registry"
 """The default of kube-apiserver's `--etcd-prefix`."""
 
+LEASE_FOLDERS: Final = (DEFAULT_PREFIX + b"/leases/", DEFAULT_PREFIX + b"/masterleases/")
+"""Where controllers, kubelets and API servers show every few seconds that they are alive."""
+
 PREFIX_MARKER: Final = b"/namespaces/kube-system"
 """Every cluster has a key that ends with this. The part before it is the prefix."""
 

@@ -85,7 +85,8 @@ MEMBER: tuple[Flag, ...] = (
     Flag(
         _M, "backend-batch-interval", Kind.DURATION, "0s", _O, Passing.CLUSTER,
         "Maximum time between commits of the store, from 1s to 5m; other values mean the nearest"
-        " of these. A longer interval writes less. Every write is still synced to the log.",
+        " of these. Kubernetes' Leases can wait longer. A longer interval writes less. Every write"
+        " is still synced to the log.",
     ),
     Flag(
         _M, "backend-batch-limit", Kind.INT, "0", _A, Passing.NEVER,

@@ -408,7 +408,9 @@ def _dispatcher(
             lambda: store.compact_revision,
             lambda: handler.get().is_upkeep_stuck(),
         ),
-        idle_commit=IdleCommit(loop, store, own_log.save_commit),
+        idle_commit=IdleCommit(
+            loop, store, own_log.save_commit, is_cache=bool(config.datastore_endpoint)
+        ),
         reports=reports,
         on_fatal=on_fatal,
     )

@@ -14,7 +14,7 @@ from kvshim.admin.status import Cause, NodeStatus
 from kvshim.admin.status_codes import StatusCode
 from kvshim.advice.api_server import bring_back_kubernetes
 from kvshim.base.errors import RequestError, StorageError
-from kvshim.base.kubernetes_folders import DEFAULT_PREFIX
+from kvshim.base.kubernetes_folders import LEASE_FOLDERS
 from kvshim.base.periodic import run_periodically
 from kvshim.base.types import KeyRange
 from kvshim.cluster.membership.context import MemberContext
@@ -25,10 +25,7 @@ LOOKS: Final = 20
 
 LOOK_SECONDS_MIN: Final = 0.1
 
-_LEASES: Final = tuple(
-    KeyRange(DEFAULT_PREFIX + folder + b"/", DEFAULT_PREFIX + folder + b"0")
-    for folder in (b"/masterleases", b"/leases")
-)
+_LEASES: Final = tuple(map(KeyRange.of_prefix, LEASE_FOLDERS))
 
 
 class KubernetesWatch:
@@ -90,7 +87,7 @@ class KubernetesWatch:
             self._quiet_looks = self._quiet_looks + 1 if could_write else 0
 
     def _latest_renewal(self) -> int:
-        """Only a look that decides may cause a COMMIT, which --backend-batch-interval saves."""
+        """Only a look that decides may cause a COMMIT, which renewals otherwise do not need."""
         if self._is_rehearsal():  # its leases are another cluster's
             return 0
         store, decides = self._context.store, self._quiet_looks >= LOOKS - 1

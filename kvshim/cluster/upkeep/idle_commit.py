@@ -2,16 +2,21 @@
 
 The node's clients do not need this, because their reads see the open transaction. Other programs
 that open kv.db see only committed data.
+
+An idle Kubernetes writes only Leases, and a COMMIT writes five pages for each. Nobody reads those
+from the file, and the log has them. So they wait for the next other write, or the next checkpoint.
 """
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
 from kvshim.base.errors import StorageError
+from kvshim.base.kubernetes_folders import LEASE_FOLDERS
 from kvshim.store.backend.options import COMMIT_SECONDS
+from kvshim.store.mvcc.events import Event
 from kvshim.store.mvcc.store import Store
 
 SAVE_COMMIT_SECONDS: Final = 30.0
@@ -24,20 +29,33 @@ _EARLY_SECONDS_MAX: Final = 0.1
 
 
 class IdleCommit:
-    """Owns at most one timer, and none while nothing is written. Event loop."""
+    """Owns at most one timer, and none while nothing is written. Event loop.
+
+    A front end's cache may be the last copy of the data, so there Leases do not wait.
+    """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, store: Store, save_commit: Callable[[], None]
+        self,
+        loop: asyncio.AbstractEventLoop,
+        store: Store,
+        save_commit: Callable[[], None],
+        *,
+        is_cache: bool = False,
     ) -> None:
+        self._is_cache = is_cache
         self._loop = loop
         self._store = store
         self._save_commit = save_commit
         self._saved_at = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
-    def observe(self) -> None:
+    def observe(self, events: Sequence[Event]) -> None:
         """Called after each applied batch."""
-        if self._timer is None and self._store.has_pending:
+        if self._timer is None and (self._is_cache or _has_more_than_leases(events)):
+            self._set_timer()
+
+    def _set_timer(self) -> None:
+        if self._store.has_pending:
             # A long interval ends early when the disk fills up.
             delay = min(self._seconds_left(), COMMIT_SECONDS)
             self._timer = self._loop.call_later(delay, self._on_timer)
@@ -50,7 +68,7 @@ class IdleCommit:
         self._timer = None
         if self._seconds_left() > _EARLY_SECONDS_MAX:
             self._save_commit_if_due()
-            self.observe()
+            self._set_timer()
         elif self._store.backend.has_long_commit:
             self._store.backend.checkpointer.commit_soon()
         else:
@@ -65,3 +83,7 @@ class IdleCommit:
     def _commit(self) -> None:
         with suppress(StorageError):  # the store has reported it, and the node stops
             self._store.commit_pending()
+
+
+def _has_more_than_leases(events: Sequence[Event]) -> bool:
+    return any(not event.key.startswith(LEASE_FOLDERS) for event in events)

@@ -7,17 +7,19 @@ from pathlib import Path
 import pytest
 
 from kvshim.base.errors import StorageError
+from kvshim.base.types import EventKind
 from kvshim.cluster.upkeep import idle_commit
 from kvshim.cluster.upkeep.idle_commit import IdleCommit
 from kvshim.store.backend import backend
+from kvshim.store.mvcc.events import Event
 from kvshim.store.mvcc.store import Store
 from tests.store.backend.support import open_store, put
 from tests.support.waiting import wait_until
 
 
-def write(store: Store, idle: IdleCommit, index: int) -> None:
-    put(store, b"key", b"value", index, stays_open=True)
-    idle.observe()
+def write(store: Store, idle: IdleCommit, index: int, key: bytes = b"key") -> None:
+    put(store, key, b"value", index, stays_open=True)
+    idle.observe([Event(EventKind.PUT, store.revision, 0, key, (), None)])
 
 
 async def test_idle_commit_follows_a_short_batch(
@@ -32,6 +34,25 @@ async def test_idle_commit_follows_a_short_batch(
         assert store.has_pending
         await asyncio.sleep(0.05)
         assert not store.has_pending
+    store.close()
+
+
+@pytest.mark.parametrize("is_cache", [False, True])
+async def test_leases_wait_for_another_write_except_in_a_cache(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_cache: bool
+) -> None:
+    monkeypatch.setattr(backend, "COMMIT_SECONDS", 0.0)
+    store = open_store(tmp_path / "kv-1.db", checkpoint_seconds=3600)
+    idle = IdleCommit(asyncio.get_running_loop(), store, lambda: None, is_cache=is_cache)
+    write(store, idle, 1)
+    write(store, idle, 2, b"/registry/leases/kube-system/k3s")
+    write(store, idle, 3, b"/registry/masterleases/10.0.0.1")
+    idle.observe([])  # a grant
+    await asyncio.sleep(0.05)
+    assert store.has_pending != is_cache
+    write(store, idle, 4, b"/registry/leasesets/default/other")
+    await asyncio.sleep(0.05)
+    assert not store.has_pending
     store.close()
 
 

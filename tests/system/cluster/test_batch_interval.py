@@ -1,9 +1,9 @@
-"""With the longest `--backend-batch-interval`, members commit rarely and no client can tell."""
+"""With the longest `--backend-batch-interval`, or only Leases to write, members commit rarely."""
 
 import re
 import time
 
-from tests.support.waiting import wait_until
+from tests.support.waiting import repeating, wait_until
 from tests.system.cluster.clients import client
 from tests.system.cluster.joined_nodes import command
 
@@ -58,3 +58,31 @@ def test_nothing_frequent_commits_and_a_crash_loses_nothing(form, tmp_path):
     for member in cluster.members:
         with client(member.target) as etcd:
             assert [pair.key for pair in etcd.list_prefix(b"/key/").kvs] == keys
+
+
+def test_leases_cause_no_commit_by_default_and_survive_a_crash(form):
+    cluster = form(1)
+    (node,), key, values = cluster.members, b"/registry/leases/kube-system/k3s", []
+
+    def renew():
+        values.append(b"renewal-%05d" % len(values))
+        etcd.put(key, values[-1])
+        etcd.put(b"/registry/masterleases/10.0.0.1", b"", lease=etcd.grant(15).ID)
+
+    def renews_without_a_commit():
+        before = commits(cluster)
+        with repeating(renew, every=0.2):
+            time.sleep(3)
+        return commits(cluster) == before
+
+    with client(node.target) as etcd:
+        wait_until(renews_without_a_commit, 60, cluster.log_tails)
+        query = "SELECT max(version) FROM objects"
+        assert str(len(values)) in command("sql", query, f"--data-dir={node.data_dir}").split()
+        renew()
+        renew()
+    node.kill()
+    cluster.restart(node)
+    cluster.wait_leader(everyone=True)
+    with client(node.target) as etcd:
+        assert etcd.range(key).kvs[0].value == values[-1]
