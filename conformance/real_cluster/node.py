@@ -13,6 +13,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+import psutil
+
 from conformance.real_cluster import cgroups, host
 from conformance.real_cluster.blocks import block
 from conformance.real_cluster.network import NUMBERS, OUTSIDE, Network, address_of, pods_of
@@ -101,6 +103,16 @@ class Node:
     def path(self, path: str) -> Path:
         """Where the host finds a file of the running node. It must not be an absolute link."""
         return Path(f"/proc/{self._running()}/root", Path("/root", path).relative_to("/"))
+
+    def host_pid_of(self, service: str) -> int | None:
+        """The host's number for the main process of a service; None if it does not run."""
+        inner = self.run(f"systemctl show --value --property=MainPID {service}").strip()
+        for child in psutil.Process(self._running()).children():
+            with suppress(OSError):
+                status = Path(f"/proc/{child.pid}/status").read_text()
+                if re.search(rf"(?m)^NSpid:.*\s{inner}$", status):
+                    return child.pid
+        return None
 
     def read(self, path: str) -> str:
         return self.run(f"cat {shlex.quote(path)}")

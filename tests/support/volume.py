@@ -30,6 +30,12 @@ class Volume:
     path: Path
     device_stat: Path | None = None
 
+    @classmethod
+    def on_device(cls, path: Path) -> Volume:
+        """For a directory whose file system has a block device of its own."""
+        device = path.stat().st_dev
+        return cls(path, Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat"))
+
     @property
     def method(self) -> str:
         """What is counted, for the notes under a table."""
@@ -66,7 +72,6 @@ def volume(path: Path) -> Iterator[Volume]:
     subprocess.run(["mkfs.ext4", "-q", "-b", "4096", "-E", at_once, image], check=True)
     subprocess.run(["mount", "-o", "loop", image, path], check=True)
     try:
-        device = path.stat().st_dev
-        yield Volume(path, Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat"))
+        yield Volume.on_device(path)
     finally:
         subprocess.run(["umount", "--lazy", path], check=True)

@@ -13,7 +13,7 @@ from typing import Final
 
 from kvshim.machine.kubernetes.k3s.settings import K3sSettings
 
-_DURATIONS: Final = {"lease-duration": "45s", "renew-deadline": "30s", "retry-period": "5s"}
+DURATIONS: Final = {"lease-duration": "45s", "renew-deadline": "30s", "retry-period": "5s"}
 _OLDER_NAMES: Final = {
     "kube-controller-manager-arg": ("kube-controller-arg",),
     "kube-scheduler-arg": (),
@@ -35,7 +35,7 @@ def text_for(found: K3sSettings) -> str:
     lines = []
     for name in _OLDER_NAMES:
         if not _is_set_by_user(found, name):
-            lines += [f"{name}+:", *(f"  - leader-elect-{k}={v}" for k, v in _DURATIONS.items())]
+            lines += [f"{name}+:", *(f"  - leader-elect-{k}={v}" for k, v in DURATIONS.items())]
     return "".join(f"{line}\n" for line in (*_HEADER, *lines)) if lines else ""
 
 
