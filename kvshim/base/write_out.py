@@ -33,19 +33,22 @@ def prepare_rename(draft: Path) -> None:
     flushes the disk before each commit. So there it is enough that the content was written first,
     which saves one of two commits, of about 30 KiB each.
     """
-    with draft.open("rb") as file:
-        if _has_ext4_journal(os.fstat(file.fileno()).st_dev):
-            try:
+    if _has_ordered_journal(draft.parent):
+        try:
+            with draft.open("rb") as file:
                 return write_out(file.fileno(), 0, 0)
-            except OSError as error:
-                if error.errno not in (errno.EPERM, errno.ENOSYS):  # a sandbox's refusal
-                    raise
+        except OSError as error:
+            if error.errno not in (errno.EPERM, errno.ENOSYS):  # a sandbox's refusal
+                raise
     return sync(draft)
 
 
-def _has_ext4_journal(device: int) -> bool:
+def _has_ordered_journal(directory: Path) -> bool:
+    """Is it on ext4 with the default journal, inode 8? A file in an overlay would mislead."""
+    device = directory.stat().st_dev
     try:
         name = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").readlink().name
-        return Path("/sys/fs/ext4", name, "journal_task").read_text().strip().isdigit()
+        Path(f"/proc/fs/jbd2/{name}-8").stat()
+        return "data=ordered" in Path(f"/proc/fs/ext4/{name}/options").read_text().split()
     except OSError:
         return False
