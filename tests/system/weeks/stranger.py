@@ -48,8 +48,6 @@ class Stranger:
         """A member that is still empty may create it, but must never send it an event."""
         with watch_call(self._etcd, 0, wait_for_ready=True) as call:
             for response in call:
-                if self._ledger.may_lack_users:
-                    return  # as in etcd, a watch from before `auth enable` continues
                 if response.events:
                     self._report(f"sends an event of {response.events[0].kv.key}")
                 if response.events or response.canceled:
