@@ -10,7 +10,9 @@ from typing import Final
 DEFAULT_PREFIX: Final = b"/registry"
 """The default of kube-apiserver's `--etcd-prefix`."""
 
-LEASE_FOLDERS: Final = (DEFAULT_PREFIX + b"/leases/", DEFAULT_PREFIX + b"/masterleases/")
+LEASE_FOLDERS: Final = tuple(
+    DEFAULT_PREFIX + folder for folder in (b"/leases/", b"/masterleases/", b"/peerserverleases/")
+)
 """Where controllers, kubelets and API servers show every few seconds that they are alive."""
 
 PREFIX_MARKER: Final = b"/namespaces/kube-system"

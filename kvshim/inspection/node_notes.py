@@ -42,7 +42,7 @@ class NodeNotes:
             if time.monotonic() - began >= _CALL_SECONDS_MAX:
                 self._silent_until = began + _SILENT_SECONDS
             return self._without_answer()
-        except AdminError:  # a refusal; the node commits within a second by itself
+        except AdminError:  # a refusal; the node soon commits by itself
             return []
         if reply.is_spare:
             return [

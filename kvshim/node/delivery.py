@@ -92,7 +92,7 @@ class OutcomeDispatcher:
         self.quota.applied(outcome.events)
         self.proposer.resolve(outcome.answers)
         self.reader.advance(outcome.applied_index)
-        self.idle_commit.observe(outcome.events)
+        self.idle_commit.observe(outcome.events, outcome.in_history)
 
     def _replaced(self, restored: StoreReplaced) -> None:
         """Reset all components to the state of a snapshot."""

@@ -15,6 +15,7 @@ from typing import Final
 
 from kvshim.base.errors import StorageError
 from kvshim.base.kubernetes_folders import LEASE_FOLDERS
+from kvshim.base.types import KeyRange
 from kvshim.store.backend.options import COMMIT_SECONDS
 from kvshim.store.mvcc.events import Event
 from kvshim.store.mvcc.store import Store
@@ -49,10 +50,14 @@ class IdleCommit:
         self._saved_at = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
-    def observe(self, events: Sequence[Event]) -> None:
-        """Called after each applied batch."""
-        if self._timer is None and (self._is_cache or _has_more_than_leases(events)):
+    def observe(self, events: Sequence[Event], in_history: Sequence[KeyRange]) -> None:
+        """Called after each applied batch, with the changes that its outcome names."""
+        if self._timer is not None:
+            return
+        if self._is_cache or in_history or _has_more_than_leases(events):
             self._set_timer()
+        else:
+            self._save_commit_if_due()
 
     def _set_timer(self) -> None:
         if self._store.has_pending:

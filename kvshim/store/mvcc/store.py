@@ -214,7 +214,7 @@ class Store:
         return ShortSnapshot(self)
 
     def read_committed(self) -> Snapshot:
-        """Like `read`, but causes no COMMIT: keys and leases may be one commit interval old."""
+        """Like `read`, but causes no COMMIT: it lacks the open transaction."""
         return Snapshot(self, commits=False)
 
     def read_meta(self) -> ShortSnapshot:

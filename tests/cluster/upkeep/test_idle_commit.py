@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 
 def write(store: Store, idle: IdleCommit, index: int, key: bytes = b"key") -> None:
     put(store, key, b"value", index, stays_open=True)
-    idle.observe([Event(EventKind.PUT, store.revision, 0, key, (), None)])
+    idle.observe([Event(EventKind.PUT, store.revision, 0, key, (), None)], ())
 
 
 async def test_idle_commit_follows_a_short_batch(
@@ -47,12 +47,23 @@ async def test_leases_wait_for_another_write_except_in_a_cache(
     write(store, idle, 1)
     write(store, idle, 2, b"/registry/leases/kube-system/k3s")
     write(store, idle, 3, b"/registry/masterleases/10.0.0.1")
-    idle.observe([])  # a grant
+    idle.observe([], ())  # a grant
     await asyncio.sleep(0.05)
     assert store.has_pending != is_cache
     write(store, idle, 4, b"/registry/leasesets/default/other")
     await asyncio.sleep(0.05)
     assert not store.has_pending
+    store.close()
+
+
+async def test_waiting_leases_save_the_commit_index(tmp_path: Path) -> None:
+    store, saved = open_store(tmp_path / "kv-1.db", checkpoint_seconds=3600), []
+    idle = IdleCommit(asyncio.get_running_loop(), store, lambda: saved.append(store.applied_index))
+    for index in (1, 2, 3, 4):
+        write(store, idle, index, b"/registry/leases/kube-system/k3s")
+        if index == 2:
+            store.backend._writer.pending_since -= idle_commit.SAVE_COMMIT_SECONDS
+    assert (saved, store.has_pending) == ([3], True)
     store.close()
 
 
