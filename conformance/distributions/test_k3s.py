@@ -293,7 +293,7 @@ def test_unit_with_a_shell_moves_by_hand(boot):
     install(machine)
     machine.write("/etc/systemd/system/k3s.service", "[Service]\nExecStart=sh -c 'k3s server'\n")
     machine.kubectl("create configmap before")
-    assert "migrating.md#by-hand" in machine.run("kvshim migrate plan", code=1)
+    assert "without-setup.md#migrate-by-hand" in machine.run("kvshim migrate plan", code=1)
 
     machine.run("systemctl disable --now k3s")
     machine.run(block("by-hand-import", {"SOURCE": f"{DB}/state.db"}))

@@ -107,8 +107,8 @@ def test_error_that_names_a_page_ends_with_the_command_that_shows_it(
     monkeypatch.setattr("os.geteuid", lambda: 0)
     assert main(["migrate", "plan"]) == 1
     note = capsys.readouterr().err.splitlines()[-1]
-    assert says(note, wording("help.to_read", name="docs/migrating.md#by-hand"))
-    assert printed(note.partition("run: ")[2]).startswith("## By hand")
+    assert says(note, wording("help.to_read", name="docs/without-setup.md#migrate-by-hand"))
+    assert printed(note.partition("run: ")[2]).startswith("## Migrate by hand")
 
 
 def test_main_process_of_a_container_names_its_image_for_the_manual(capsys, monkeypatch):

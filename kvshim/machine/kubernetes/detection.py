@@ -44,5 +44,5 @@ def find_distribution(root: Path, chosen: str | None = None) -> Distribution:
             raise MigrationError(f"found {what}")
     raise MigrationError(
         f"found no {chosen or 'K3s, k0s or MicroK8s'} on this machine: run this command on a"
-        " control plane node, or see docs/migrating.md#by-hand"
+        " control plane node, or see docs/without-setup.md#migrate-by-hand"
     )

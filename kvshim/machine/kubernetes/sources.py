@@ -111,7 +111,7 @@ class StoreEndpoint:
         except SourceError as error:
             raise KvshimError(
                 f"{error}; the plan needs the running etcd: run `systemctl start {unit}`, or see"
-                " docs/migrating.md#by-hand to import a stopped one"
+                " docs/without-setup.md#migrate-by-hand to import a stopped one"
             ) from None
 
 

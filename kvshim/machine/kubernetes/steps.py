@@ -15,7 +15,7 @@ from kvshim.machine.kubernetes.sources import StoreEndpoint, StoreLocation
 ENDPOINT: Final = "https://127.0.0.1:2379"
 """Where each API server finds kvshim after the move."""
 
-BY_HAND: Final = "to migrate by hand, see docs/migrating.md#by-hand"
+BY_HAND: Final = "to migrate by hand, see docs/without-setup.md#migrate-by-hand"
 
 
 class MigrationError(DistributionError):

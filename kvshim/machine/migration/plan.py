@@ -57,7 +57,7 @@ def make_plan(found: Distribution, backup_to: str, progress: Progress) -> Migrat
     if found.external is not None:
         raise MigrationError(
             f"{found.name} already uses the external etcd {found.external}: if that is kvshim, run"
-            " `kvshim migrate check`; otherwise see docs/migrating.md#by-hand"
+            " `kvshim migrate check`; otherwise see docs/without-setup.md#migrate-by-hand"
         )
     refuse_other_kvshim(found, SERVICE_DATA_DIR, spares_import=False)
     _refuse_unfit_folder(backup_to or LOCAL_BACKUPS)

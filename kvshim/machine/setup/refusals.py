@@ -47,7 +47,9 @@ def other_store(host: Host, move: Step | None = None) -> KvshimError:
     found = host.kubernetes
     has_no_cluster = not found.has_run and not found.has_store_files
     if has_no_cluster and (sign := found.sign_of_use()):
-        by_hand = Step("see docs/migrating.md#by-hand", condition="if you want to move it by hand")
+        by_hand = Step(
+            "see docs/without-setup.md#migrate-by-hand", condition="if you want to move it by hand"
+        )
         return KvshimError(
             f"{found.name} may have a cluster here that kvshim cannot find ({sign.finding}), so"
             " nothing was changed"
