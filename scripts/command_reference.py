@@ -16,6 +16,9 @@ HEAD = """\
 
 `kvshim help COMMAND` prints a command's section, with all its options. Without a command, `kvshim`
 starts a node with [these flags](configuration.md).
+
+Long work shows a bar at a terminal. A command that has shown nothing for two seconds prints
+`Still working` on stderr.
 """
 SHARED_HEAD = """\
 ## Shared options

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from conformance.chart.rendering import objects_in
+from tests.support.messages import without_progress
 
 FOLDER = "deploy/helm/kvshim"
 INSTALL = f"helm install kvshim {FOLDER}"
@@ -31,7 +32,7 @@ class Operator:
             check=False,
         )
         assert done.returncode == code, f"{commands}\nexited with {done.returncode}:\n{done.stdout}"
-        return done.stdout
+        return without_progress(done.stdout)
 
     def objects(self) -> dict[str, dict]:
         """The release's objects and its test, by KIND/NAME."""

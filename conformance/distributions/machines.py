@@ -14,6 +14,7 @@ import psutil
 from conformance.distributions.stand_ins import CERT, K3S, KEY, KUBECONFIG, SNAP
 from tests.support.datastore import REPOSITORY
 from tests.support.distributions import k3s_files, microk8s_files
+from tests.support.messages import without_progress
 from tests.support.program import KVSHIM
 
 ENVIRONMENT = {"PATH": "/run/lab/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
@@ -126,4 +127,4 @@ def _run(command: Sequence[str | Path], stdin: str = "", code: int = 0) -> str:
         check=False,
     )
     assert done.returncode == code, f"{command[-1]}\nexited with {done.returncode}:\n{done.stdout}"
-    return done.stdout
+    return without_progress(done.stdout)

@@ -12,6 +12,7 @@ from conformance.real_cluster.images import LOCAL_PAUSE
 from conformance.real_cluster.lab import API_SERVERS, Lab
 from conformance.real_cluster.node import Node
 from conformance.real_cluster.production_steps import run
+from tests.support.messages import without_progress
 
 INSTALLER = "curl -sfL https://get.k3s.io |"
 KUBECONFIG = "/etc/rancher/k3s/k3s.yaml"
@@ -37,6 +38,7 @@ class RootShell:
 
     def run(self, script: str, stdin: str = "") -> str:
         output = self.node.run(f"exec 2>&1; set +o pipefail\n{script}", 600, stdin)
+        output = without_progress(output)
         typed = script.removeprefix("set +e\n").strip()
         self.lab.notes.setdefault("transcript", []).append(f"{self.node.name}# {typed}\n{output}")
         return output

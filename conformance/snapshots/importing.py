@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 from tests.support.datastore import Datastore, Kind
+from tests.support.messages import without_progress
 
 SECONDS_MAX = 60.0
 SKIPPED = 1_000_000_000
@@ -22,6 +23,7 @@ def run_import(*arguments: str | Path, code: int = 0, environ: dict[str, str] | 
         stdin=subprocess.DEVNULL,
         env={**os.environ, **(environ or {})},
     )
+    done.stderr = without_progress(done.stderr)
     assert done.returncode == code, done.stderr
     if code:
         assert done.stderr.count("\n") == 1, done.stderr

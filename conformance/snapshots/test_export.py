@@ -7,7 +7,7 @@ from conformance.snapshots.content import content, fill
 from conformance.snapshots.files import client, restored, save, status
 from conformance.snapshots.importing import KEEP, imported
 from tests.support.datastore import Datastore, Kind
-from tests.support.messages import says, wording
+from tests.support.messages import says, without_progress, wording
 
 
 def run_export(file: Path, store: Datastore) -> subprocess.CompletedProcess[str]:
@@ -27,7 +27,7 @@ def test_export_of_a_stopped_node(tmp_path: Path, seed: int):
         assert "etcdctl snapshot save" in running.stderr
         assert not file.exists()
     done = run_export(file, source)
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, without_progress(done.stderr)) == (0, "")
     assert done.stdout == (
         wording(
             "export.done", file=file, length=file.stat().st_size - 32, revision=had.revision + 2

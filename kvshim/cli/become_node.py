@@ -13,6 +13,7 @@ from typing import NoReturn
 from kvshim.base.child_process import own_program
 from kvshim.base.errors import StartupError, os_errors_as
 from kvshim.cli.signal_exit import hold_signals
+from kvshim.cli.waiting import showing
 
 
 def become_node(flags: Sequence[str]) -> NoReturn:
@@ -22,5 +23,5 @@ def become_node(flags: Sequence[str]) -> NoReturn:
         with suppress(OSError):
             stream.flush()
     hold_signals()
-    with os_errors_as(StartupError, f"cannot run {program[0]}"):
+    with showing(), os_errors_as(StartupError, f"cannot run {program[0]}"):
         os.execv(program[0], [*program, *flags])

@@ -19,6 +19,7 @@ from kvshim.base.errors import STOPPED_CODE, KvshimError
 from kvshim.base.lazy import collector_paused
 from kvshim.cli.output import say
 from kvshim.cli.signal_exit import exit_now, exit_on_hangup, exit_on_signals
+from kvshim.cli.waiting import never_silent
 
 _DISK_FULL: Final = (
     "no space is left on the disk, so the command did not finish: free up space, and run it again"
@@ -172,7 +173,8 @@ def _dispatch(arguments: Sequence[str], *, is_program: bool) -> int:
     if is_program and command in commands.GROUPS[commands.INSPECT]:
         os.nice(_INSPECTING_NICE)
         exit_on_hangup(STOPPED_CODE)  # a temporary copy of a store must not be left behind
-    return _load(commands.COMMANDS[first].module)(arguments[1:])
+    with never_silent():
+        return _load(commands.COMMANDS[first].module)(arguments[1:])
 
 
 def _refuse_unknown(name: str, known: Iterable[str]) -> NoReturn:

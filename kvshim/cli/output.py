@@ -13,6 +13,7 @@ from typing import Final, TextIO
 from kvshim.base.manual import reading_notes
 from kvshim.base.text import printable
 from kvshim.cli.sudo import with_sudo
+from kvshim.cli.waiting import showing
 
 
 class Style(IntEnum):
@@ -63,7 +64,8 @@ def say(*lines: str, file: TextIO | None = None, styles: Mapping[str, Style] = L
             text,
         )
     try:
-        print(text, file=stream, flush=True)
+        with showing():
+            print(text, file=stream, flush=True)
     except BrokenPipeError:
         if _NEEDS_READER.get():
             raise

@@ -1,64 +1,32 @@
-"""The progress of long commands: a bar on a terminal, nothing elsewhere."""
+"""The progress of long work: bars on a terminal. Elsewhere, the lines of `cli.waiting` name it."""
 
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 
-from rich.console import Console
-from rich.progress import (
-    BarColumn,
-    Progress,
-    ProgressColumn,
-    TaskProgressColumn,
-    TextColumn,
-    TimeRemainingColumn,
-)
+from kvshim.base.progress import Progress
+from kvshim.cli.waiting import can_draw, named_task
 
-from kvshim.base.progress import Progress as Bars
-from kvshim.base.progress import no_progress
 
-Advance = Callable[[float, float], None]
-"""Called with the amount done, and the total."""
+def progress_bar(what: str) -> AbstractContextManager[Callable[[float, float], None]]:
+    """The `Progress` whose bars stay on the screen."""
+    if not can_draw():
+        return named_task(what)
+    from kvshim.cli.bars import lasting_bar  # rich is slow to import
+
+    return lasting_bar(what)
+
+
+def passing_bars() -> AbstractContextManager[Progress]:
+    """Gives the `Progress` whose bars may be nested, and vanish at their end."""
+    if not can_draw():
+        return nullcontext(named_task)
+    from kvshim.cli.bars import PassingBars
+
+    return closing(PassingBars())
 
 
 @contextmanager
-def progress_bar(what: str) -> Iterator[Advance]:
-    """Show a bar on stderr until the end of the block."""
-    console = Console(stderr=True)
-    with Progress(*_columns(), console=console, disable=not console.is_terminal) as progress:
-        task = progress.add_task(what, total=None)
-        yield lambda done, total: progress.update(task, completed=done, total=total)
-        progress.update(task, completed=1, total=1)  # totals may be estimates
-
-
-class PassingBars:
-    """Bars that may be nested, and that vanish at their end, so that quick commands show none."""
-
-    def __init__(self) -> None:
-        self._progress = Progress(*_columns(), console=Console(stderr=True), transient=True)
-
-    @contextmanager
-    def __call__(self, what: str) -> Iterator[Advance]:
-        progress = self._progress
-        progress.start()
-        task = progress.add_task(what, total=None)
-        try:
-            yield lambda done, total: progress.update(task, completed=done, total=total)
-        finally:
-            progress.remove_task(task)
-            if not progress.task_ids:
-                progress.stop()
-
-    def close(self) -> None:
-        """Remove all bars, also those of an iterator that was left unfinished."""
-        self._progress.stop()
-
-
-def passing_bars() -> AbstractContextManager[Bars]:
-    """`PassingBars` on a terminal."""
-    return closing(PassingBars()) if sys.stderr.isatty() else nullcontext(no_progress)
-
-
-def _columns() -> tuple[ProgressColumn, ...]:
-    title = TextColumn("{task.description}")
-    return title, BarColumn(), TaskProgressColumn(), TimeRemainingColumn()
+def working(title: str) -> Iterator[Progress]:
+    """`passing_bars`, with one for the whole block, which must not print on stdout."""
+    with passing_bars() as progress, progress(title):
+        yield progress

@@ -7,6 +7,7 @@ from collections.abc import Collection
 from typing import Final
 
 from kvshim.base.errors import CommandUsageError, KvshimError
+from kvshim.cli.waiting import showing
 
 PASSWORD_VARIABLE: Final = "ETCDCTL_PASSWORD"
 """The variable that etcdctl uses."""
@@ -22,7 +23,13 @@ def ask_password() -> str:
             "cannot prompt for the password, because stdin is not a terminal: set"
             f" {PASSWORD_VARIABLE}"
         )
-    return getpass.getpass("Password: ")
+    return typed("Password: ", is_secret=True)
+
+
+def typed(prompt: str, *, is_secret: bool = False) -> str:
+    """What the user types. Raises `EOFError` for Ctrl-D."""
+    with showing():
+        return (getpass.getpass if is_secret else input)(prompt)
 
 
 def name_and_password(user: str | None) -> tuple[str | None, str]:
@@ -44,6 +51,6 @@ def confirm(
     """
     if not sys.stdin.isatty():
         raise KvshimError(f"stdin is not a terminal: pass --yes to confirm; {outcome}")
-    while (answer := input(f'Type "yes" to {action}: ').strip()) != "yes":
+    while (answer := typed(f'Type "yes" to {action}: ').strip()) != "yes":
         if answer.lower() not in repeats:
             raise KvshimError(outcome)

@@ -1,6 +1,5 @@
 """The `Dialog` of a procedure that a command runs."""
 
-import getpass
 import sys
 from contextlib import AbstractContextManager
 from typing import Final, assert_never
@@ -8,7 +7,8 @@ from typing import Final, assert_never
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress
 from kvshim.cli.output import say
-from kvshim.cli.prompts import confirm
+from kvshim.cli.progress import passing_bars
+from kvshim.cli.prompts import confirm, typed
 from kvshim.machine.dialog import Dialog, Said
 
 
@@ -36,13 +36,11 @@ class _Terminal:
 
     def ask(self, prompt: str, *, is_secret: bool = False) -> str:
         try:
-            return (getpass.getpass if is_secret else input)(prompt).strip()
+            return typed(prompt, is_secret=is_secret).strip()
         except EOFError:
             raise KvshimError("no answer was given, so nothing was changed") from None
 
     def bars(self) -> AbstractContextManager[Progress]:
-        from kvshim.cli.progress import passing_bars  # rich is slow to import
-
         return passing_bars()
 
 

@@ -1,36 +1,28 @@
-"""Keeps a command from being silent while it works: bars on a terminal, and lines elsewhere."""
+"""Keeps every command from being silent: a thread says so whenever nothing was shown for a while.
+
+Whatever prints, asks or draws does so inside `showing`. Any thread.
+"""
 
 import os
+import signal
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from typing import Final
 
-from kvshim.base.progress import Progress
 from kvshim.base.threads import start_thread
-from kvshim.cli.output import say
 
 LINE_SECONDS: Final = 2.0
 
+_ERASE: Final = "\x1b[K"
 
-@contextmanager
-def working(title: str) -> Iterator[Progress]:
-    """Shows on stderr that the block runs, and gives the `Progress` for its parts.
 
-    The block must not print on stdout.
-    """
-    with ExitStack() as stack:
-        progress: Progress
-        if sys.stderr.isatty() and os.environ.get("TERM") != "dumb":
-            from kvshim.cli.progress import PassingBars  # rich is slow to import
-
-            progress = stack.enter_context(closing(PassingBars()))
-        else:
-            progress = stack.enter_context(closing(_Lines()))
-        with progress(title):
-            yield progress
+def can_draw() -> bool:
+    """Is stderr a terminal on which a line can be replaced?"""
+    return sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
 
 
 @dataclass(slots=True, eq=False)
@@ -44,35 +36,81 @@ class _Task:
 
     def __str__(self) -> str:
         share = f", {min(self.done / self.total, 1):.0%}" if self.total else ""
-        task = self.title[:1].lower() + self.title[1:]
-        return f"Still working: {task}{share}."
+        return f": {self.title[:1].lower()}{self.title[1:]}{share}"
 
 
-class _Lines:
-    """A thread names the newest task at intervals, so that a quick command prints nothing."""
+@dataclass(slots=True)
+class _Screen:
+    lock: threading.RLock = field(default_factory=threading.RLock)
+    tasks: list[_Task] = field(default_factory=list)
+    users: int = 0
+    """The number of `showing` blocks that run."""
+    shown_at: float = 0
+    erasure: str = ""
+    """Removes our last line from a terminal."""
 
-    def __init__(self) -> None:
-        self._tasks: list[_Task] = []
-        self._ended = threading.Event()
-        self._thread: threading.Thread | None = None
-        with suppress(OSError):  # the work matters more than its progress
-            self._thread = start_thread(self._report, "progress")
+    def write(self, text: str) -> None:
+        if text:
+            with suppress(OSError):  # nobody reads stderr any more
+                sys.stderr.write(text)
+                sys.stderr.flush()
 
-    @contextmanager
-    def __call__(self, title: str) -> Iterator[Callable[[float, float], None]]:
-        self._tasks.append(task := _Task(title))
-        try:
-            yield task.advance
-        finally:
-            self._tasks.remove(task)
+    def break_silence(self, began: float) -> None:
+        task = "".join(map(str, self.tasks[-1:]))
+        line = f"Still working{task} ({time.monotonic() - began:.0f} s)."
+        self.erasure = _ERASE * can_draw()
+        self.write(f"{self.erasure}{line}\r" if self.erasure else f"{line}\n")
+        self.shown_at = time.monotonic()
 
-    def close(self) -> None:
-        self._ended.set()
-        if self._thread is not None:
-            self._thread.join(LINE_SECONDS)
 
-    def _report(self) -> None:
-        with suppress(OSError):  # nobody reads stderr any more
-            while not self._ended.wait(LINE_SECONDS):
-                for task in self._tasks[-1:]:
-                    say(str(task), file=sys.stderr, styles={})
+_SCREEN: Final = _Screen()
+
+
+@contextmanager
+def showing() -> Iterator[None]:
+    """The block has the user's screen, so it is no silence, however long it takes."""
+    with _SCREEN.lock:
+        _SCREEN.write(_SCREEN.erasure)
+        _SCREEN.erasure = ""
+        _SCREEN.users += 1
+    try:
+        yield
+    finally:
+        with _SCREEN.lock:
+            _SCREEN.users -= 1
+            _SCREEN.shown_at = time.monotonic()
+
+
+@contextmanager
+def named_task(title: str) -> Iterator[Callable[[float, float], None]]:
+    """The `Progress` without bars: the lines name the newest task, and its share."""
+    _SCREEN.tasks.append(task := _Task(title))
+    try:
+        yield task.advance
+    finally:
+        _SCREEN.tasks.remove(task)
+
+
+@contextmanager
+def never_silent() -> Iterator[None]:
+    """Write a line to stderr after each `LINE_SECONDS` of silence in the block. Main thread."""
+    ended = threading.Event()
+    began = _SCREEN.shown_at = time.monotonic()
+
+    def watch() -> None:
+        while not ended.wait(LINE_SECONDS / 8):
+            with _SCREEN.lock:
+                is_silent = time.monotonic() - _SCREEN.shown_at >= LINE_SECONDS
+                if is_silent and not _SCREEN.users and not ended.is_set():
+                    _SCREEN.break_silence(began)
+
+    # The thread inherits the mask, so it takes no signal that the main thread holds back.
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+    with suppress(OSError):  # the work matters more than its progress
+        start_thread(watch, "progress")
+    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+    try:
+        yield
+    finally:
+        with showing():
+            ended.set()

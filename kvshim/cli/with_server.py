@@ -18,6 +18,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.cli.commands import Syntax
 from kvshim.cli.output import say
 from kvshim.cli.signal_exit import keep_system_exit
+from kvshim.cli.waiting import showing
 from kvshim.testing import ServerError, server
 
 SYNTAX: Final = Syntax(
@@ -58,7 +59,7 @@ def run(arguments: Sequence[str]) -> int:
     foreground = _Foreground()
     code = 1
     try:
-        with server(*flags) as etcd:
+        with showing(), server(*flags) as etcd:
             code = foreground.run(command, etcd.environment)
             etcd.stop()  # a failing server has logged its reason by then
             etcd.check()

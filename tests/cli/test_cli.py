@@ -22,7 +22,7 @@ from kvshim.logs import LogEvent, NodeLog
 from tests.config.helpers import config_of
 from tests.config.kubeadm_flags import V1_37
 from tests.support.logs import QUIET
-from tests.support.messages import says, wording
+from tests.support.messages import says, without_progress, wording
 from tests.support.program import KVSHIM
 
 ROOT = Path(__file__).parents[2]
@@ -207,7 +207,7 @@ def test_output_to_a_closed_pipe_is_no_failure(command):
         ["bash", "-o", "pipefail", "-c", command],
         cwd=ROOT, capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, without_progress(done.stderr)) == (0, "")
 
 
 def test_paths_are_utf_8_in_any_locale(tmp_path):
@@ -315,7 +315,7 @@ def test_unexpected_error_in_a_command_is_one_sentence():
         [sys.executable, "-c", FAULTY], capture_output=True, text=True, timeout=60, check=False
     )
     assert done.returncode == 1
-    assert done.stderr == (
+    assert without_progress(done.stderr) == (
         "kvshim: "
         + wording(
             "command.unexpected_error",

@@ -10,10 +10,10 @@ import click
 import pytest
 
 from kvshim.admin.status_codes import StatusCode
+from kvshim.cli.bars import lasting_bar
 from kvshim.cli.commands import COMMANDS, asks_for_help, find, subcommands
 from kvshim.cli.main import main
 from kvshim.cli.output import say
-from kvshim.cli.progress import progress_bar
 from kvshim.cli.status_text import STYLES
 from kvshim.cli.syntax import FLAGS, SUPPORTED_FLAGS, syntax_of
 from kvshim.config.flag_tables import BY_NAME
@@ -165,7 +165,7 @@ def test_status_is_coloured_and_names_are_still_escaped(printed, capsys, monkeyp
 
 def test_progress_bar_ends_at_100_percent_although_its_total_was_too_high(capsys, monkeypatch):
     monkeypatch.setenv("FORCE_COLOR", "1")
-    with progress_bar("Writing") as advance:
+    with lasting_bar("Writing") as advance:
         advance(88, 100)
     assert "100%" in capsys.readouterr().err
 
@@ -177,4 +177,4 @@ def test_a_node_loads_neither_the_table_of_commands_nor_help():
     )
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)
     names = [name.removeprefix("kvshim.cli.") for name in loaded.stdout.decode().split()]
-    assert names == ["banner", "main", "output", "signal_exit", "start", "sudo"]
+    assert names == ["banner", "main", "output", "signal_exit", "start", "sudo", "waiting"]

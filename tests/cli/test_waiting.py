@@ -1,21 +1,25 @@
 """A command that works for long says so."""
 
 import sys
+import time
 from io import StringIO
+from types import SimpleNamespace
 
 import pytest
 
-from kvshim.admin.calls import BACKUP_NOW
 from kvshim.base.errors import KvshimError
+from kvshim.cli.commands import subcommands
 from kvshim.cli.main import main
-from kvshim.cli.waiting import working
-from kvshim.cluster.operator.admin_socket import AdminClient
+from kvshim.cli.output import say
+from kvshim.cli.progress import progress_bar, working
+from kvshim.cli.prompts import typed
+from kvshim.cli.waiting import never_silent
 from kvshim.store.backend.paged_reader import PagedReader
 from tests.inspection.support import pod, write_store
-from tests.support.messages import wording
+from tests.support.messages import ANY, wording
 from tests.support.waiting import wait_until
 
-STILL = wording("waiting.still").partition(":")[0]
+STILL = wording("waiting.still").partition(ANY)[0]
 
 
 @pytest.fixture
@@ -33,41 +37,77 @@ def listen(monkeypatch):
 
 def test_a_line_names_the_newest_part_and_its_share(listen):
     said = listen()
-    with working("Reading") as progress:
-        with progress("Comparing objects") as advance:
+    with never_silent(), working("Reading"):
+        with progress_bar("Comparing objects") as advance:
             advance(1, 4)
-            wait_until(lambda: f"{STILL}: comparing objects, 25%.\n" in said(), 30)
-        wait_until(lambda: said().endswith(f"{STILL}: reading.\n"), 30)
+            wait_until(lambda: f"{STILL}: comparing objects, 25% (" in said(), 30)
+        wait_until(lambda: f"{STILL}: reading (" in said().splitlines()[-1], 30)
 
 
 @pytest.mark.parametrize(("terminal", "shown"), [("xterm", "Reading "), ("dumb", STILL)])
 def test_a_terminal_gets_a_bar_if_it_can_draw_one(listen, monkeypatch, terminal, shown):
     monkeypatch.setenv("TERM", terminal)
     said = listen(is_terminal=True)
-    with working("Reading"):
-        wait_until(lambda: shown in said(), 30)
+    with working("Reading"), never_silent():
+        wait_until(lambda: said().count(shown) > 2, 30)
     assert (STILL in said()) == (shown == STILL)
+
+
+def test_a_terminal_keeps_one_line_and_loses_it_before_other_output(listen, monkeypatch):
+    monkeypatch.setenv("TERM", "xterm")
+    said = listen(is_terminal=True)
+    with never_silent():
+        wait_until(lambda: said().count(STILL) > 2, 30)
+        say("the result", file=sys.stderr)
+    before, _, after = said().partition("the result\n")
+    assert before.endswith("\r\x1b[K")
+    assert "\n" not in before + after
+
+
+@pytest.mark.parametrize("wait", [typed, say], ids=["a question", "a pager"])
+def test_waiting_for_the_user_is_no_silence(listen, monkeypatch, wait):
+    said, lines = listen(), []
+
+    def slow(*_arguments):
+        before = said()
+        time.sleep(0.1)
+        lines.append(said().removeprefix(before))
+
+    monkeypatch.setattr("builtins.input", slow)
+    monkeypatch.setattr(sys, "stdout", SimpleNamespace(write=slow, flush=slow, isatty=bool))
+    with never_silent():
+        wait("text")
+    assert set(lines) == {""}
+
+
+@pytest.mark.parametrize("command", subcommands().values(), ids=lambda command: command.name)
+def test_no_command_is_silent_while_it_works(listen, monkeypatch, command):
+    said = listen()
+
+    def slow(_arguments):
+        wait_until(lambda: STILL in said(), 10)
+        return 0
+
+    monkeypatch.setattr(f"kvshim.cli.{command.module}.run", slow)
+    assert main([command.name]) == 0
 
 
 @pytest.mark.parametrize(
     "command",
     [
         *("du", "history", "diff --since-revision 1", "show pods/shop/a", "sql SELECT(1)"),
-        *("select pods -l a=b", "undo pods/shop/a", "ui", "backup now"),
+        *("select pods -l a=b", "undo pods/shop/a", "ui"),
     ],
 )
-def test_no_command_is_silent_while_it_waits(listen, monkeypatch, tmp_path, capsys, command):
+def test_an_inspecting_command_names_its_work(listen, monkeypatch, tmp_path, capsys, command):
     write_store(tmp_path, [(b"/registry/pods/shop/a", pod("shop", "a", "node"))])
-    said, call = listen(), AdminClient.call
+    said = listen()
 
     def slow(*_arguments):
-        wait_until(lambda: STILL in said(), 10)
+        wait_until(lambda: f"{STILL}: " in said(), 10)
         raise KvshimError("enough")
 
     monkeypatch.setattr(PagedReader, "entries", slow)
-    monkeypatch.setattr(
-        AdminClient, "call", lambda *given: slow() if given[1] is BACKUP_NOW else call(*given)
-    )
     assert main([*command.split(), "--data-dir", str(tmp_path)]) == 1
     assert said().endswith("enough\n")
     assert capsys.readouterr().out == ""

@@ -5,7 +5,6 @@ from contextlib import closing
 
 from tests.inspection.kubernetes.stored import as_protobuf
 from tests.store.exchange.support import change, open_store
-from tests.support.messages import says, wording
 
 SECONDS_MAX = 240
 """For a command in a process of its own. It lowers its priority, so a busy machine starves it."""
@@ -50,9 +49,3 @@ def write_store(data_dir, changes):
         for each in changes:
             change(store, each)
     return data_dir
-
-
-def without_progress(stderr):
-    """A command in a process of its own may be slow enough to say that it still works."""
-    lines = stderr.splitlines(keepends=True)
-    return "".join(line for line in lines if not says(line, wording("waiting.still")))

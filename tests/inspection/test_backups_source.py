@@ -26,10 +26,10 @@ from kvshim.inspection.source import NotKept, Selection
 from kvshim.inspection.store_source import StoreSource
 from kvshim.store.mvcc import txn
 from tests.backup.mock_s3 import URL, mock_s3
-from tests.inspection.support import SECONDS_MAX, files_in, without_progress
+from tests.inspection.support import SECONDS_MAX, files_in
 from tests.inspection.watched_cluster import WatchedSource, backed_up_cluster, history_of
 from tests.support.backups import BEGIN_MS, CLUSTER
-from tests.support.messages import says, wording
+from tests.support.messages import says, without_progress, wording
 from tests.support.seeds import seeds
 
 pytestmark = pytest.mark.long

@@ -20,13 +20,12 @@ from tests.inspection.support import (
     k8s,
     pod,
     secret,
-    without_progress,
     write_store,
 )
 from tests.machine.facts.made_up import SERVER, MadeUpHost
 from tests.store.exchange.support import compact, export, open_store
 from tests.support.distributions import k3s_files
-from tests.support.messages import says, wording
+from tests.support.messages import says, without_progress, wording
 from tests.support.program import KVSHIM
 
 pytestmark = pytest.mark.tiny_limits

@@ -54,6 +54,12 @@ def says(text: str | bytes | BaseException, *expected: str) -> bool:
     return any(re.search(pattern(*expected), form) for form in (text, plain))
 
 
+def without_progress(output: str) -> str:
+    """A command in a process of its own may be slow enough to say that it still works."""
+    line = r"[^\r\n]*".join(map(re.escape, wording("waiting.still").split(ANY)))
+    return re.sub(rf"{line}\n", "", output)
+
+
 def _regex(expected: str) -> str:
     first, *rest = (re.escape(piece).replace(r"\ ", " ") for piece in expected.split(ANY))
     if not rest:

@@ -7,6 +7,7 @@ import subprocess
 from dataclasses import dataclass
 
 from kvshim.base.advice import STEP_PREFIX
+from tests.support.messages import without_progress
 from tests.support.program import KVSHIM
 
 
@@ -95,6 +96,7 @@ def paste(command, *, answer="yes", check=True, prefix=(), env=None, cwd=None, t
             timeout=timeout,
             check=False,
         )
+    done.stderr = without_progress(done.stderr)
     assert not check or done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
     return done
 

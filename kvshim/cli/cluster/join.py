@@ -5,7 +5,6 @@ out: then the command asks at a prompt, or reads stdin or `--token-file`. All ot
 of the node that is started.
 """
 
-import getpass
 import os
 import re
 import sys
@@ -18,6 +17,7 @@ from kvshim.base.text import shell
 from kvshim.cli.become_node import become_node
 from kvshim.cli.commands import Option, Syntax
 from kvshim.cli.output import outliving_reader, say
+from kvshim.cli.prompts import typed
 from kvshim.cli.terminal import TERMINAL
 from kvshim.cluster.joining.joiner import (
     url_of,
@@ -158,7 +158,7 @@ def _token_text(options: JoinOptions) -> str:
 
 def _ask_for_token() -> str:
     try:
-        return getpass.getpass("Join token: ")
+        return typed("Join token: ", is_secret=True)
     except EOFError:  # Ctrl-D
         return ""
 

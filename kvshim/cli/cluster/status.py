@@ -29,6 +29,7 @@ from kvshim.cli.output import say, say_json
 from kvshim.cli.prompts import PASSWORD_VARIABLE, ask_password
 from kvshim.cli.signal_exit import exit_on_signals
 from kvshim.cli.status_text import SERVICE_BACKUP_ADVICE, STYLES, lines
+from kvshim.cli.waiting import showing
 from kvshim.cluster.operator.admin_socket import AdminError, NotRunning
 from kvshim.config.service_variables import is_service_data_dir
 from kvshim.config.values import parse_duration
@@ -123,7 +124,8 @@ def run(
     else:
         with _open_source(data_dir, named, (cacert, cert, key, user), whole_cluster=cluster) as ask:
             if watch:
-                _watch(ask, output, screen)
+                with showing():
+                    _watch(ask, output, screen)
             found = _ask_or_explain(ask, data_dir)
     if output == "json":
         say_json(_as_json(found))

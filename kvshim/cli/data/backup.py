@@ -27,8 +27,8 @@ from kvshim.cli.admin_options import (
 from kvshim.cli.backup_source import BackupSource, check_pin, cluster_option, key_file_option
 from kvshim.cli.data import backup_list, backup_prune
 from kvshim.cli.output import outliving_reader, say
+from kvshim.cli.progress import working
 from kvshim.cli.terminal import TERMINAL
-from kvshim.cli.waiting import working
 from kvshim.config.values import parse_duration
 from kvshim.machine.backups.backup_access import read_keys
 from kvshim.machine.backups.slow_destination import NODE_SECONDS_MAX, waiting_for_node

@@ -15,6 +15,7 @@ from kvshim.cli.inspecting.source_options import (
     source_options,
 )
 from kvshim.cli.output import say
+from kvshim.cli.waiting import showing
 from kvshim.inspection.kubernetes.render import as_text, to_json, without_managed_fields
 from kvshim.inspection.kubernetes.values import Format, Secrets, Value
 from kvshim.inspection.lookup import look_up
@@ -63,7 +64,8 @@ def run(
         found = look_up(inspector, inspector.select(name, namespace), when)
     warning = "" if raw else found.value.warning
     if raw:
-        sys.stdout.buffer.write(found.stored.value)
+        with showing():
+            sys.stdout.buffer.write(found.stored.value)
     elif found.value.format is not Format.ENCRYPTED:
         value = found.value if output else without_managed_fields(found.value)
         text = _json(value) if output == "json" else as_text(value)

@@ -23,9 +23,9 @@ from kvshim.cli.backup_source import (
     use_service_credentials,
 )
 from kvshim.cli.output import say
+from kvshim.cli.progress import working
 from kvshim.cli.terminal import TERMINAL
 from kvshim.cli.time_option import parse_time
-from kvshim.cli.waiting import working
 from kvshim.config.backup_url import BackupUrl
 from kvshim.inspection.inspector import Decoding, Inspector, Target
 from kvshim.inspection.kubernetes.encryption import BadEncryptionConfig, EncryptionConfig

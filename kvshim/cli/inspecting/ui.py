@@ -20,10 +20,11 @@ from kvshim.base.text import printable, shell
 from kvshim.cli.admin_options import run_command
 from kvshim.cli.inspecting.source_options import Where, show_secrets_option, source_options
 from kvshim.cli.output import Style, say
+from kvshim.cli.progress import working
 from kvshim.cli.signal_exit import exit_on_signals
 from kvshim.cli.status_text import details
 from kvshim.cli.sudo import with_sudo
-from kvshim.cli.waiting import working
+from kvshim.cli.waiting import showing
 from kvshim.cluster.operator.admin_socket import AdminError
 from kvshim.inspection.kubernetes.values import Secrets
 from kvshim.inspection.ui.access import Access
@@ -123,7 +124,7 @@ def _serve(
                 "work": worker.report,
             },
         )
-        with listening(site, port) as bound:
+        with showing(), listening(site, port) as bound:
             exit_on_signals(0)
             say(*_welcome(about, bound, access.link_token), styles={r"http://\S+": Style.BOLD})
             worker.run()

@@ -13,6 +13,7 @@ from kvshim.pb.etcd import rpc_pb2 as pb
 from pglog.database import Database
 from tests.support.grpc_client import EtcdClient
 from tests.support.ledger import Writer
+from tests.support.messages import without_progress
 from tests.support.postgres import Postgres
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
@@ -76,7 +77,7 @@ def move(member: Member, url: str, *options: str) -> subprocess.Popen[str]:
 def finished(moving: subprocess.Popen[str], code: int = 0) -> str:
     said, _ = moving.communicate(timeout=60)
     assert moving.returncode == code, said
-    return said
+    return without_progress(said)
 
 
 def is_front_end(member: Member) -> bool:

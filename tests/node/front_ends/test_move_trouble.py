@@ -26,7 +26,7 @@ from tests.node.front_ends.moving import (
     writes,
 )
 from tests.support.grpc_client import EtcdClient
-from tests.support.messages import says, wording
+from tests.support.messages import says, without_progress, wording
 from tests.support.postgres import Postgres
 from tests.support.waiting import wait_until
 from tests.system.cluster.cluster import Cluster
@@ -59,7 +59,7 @@ def test_second_log_move_is_refused_while_one_goes_on(cluster: Cluster, postgres
     leader = cluster.wait_leader(everyone=True)
     assert writes(leader, b"before")()
     moves = [move(member, postgres.url()) for member in cluster.followers()]
-    said = sorted(moving.communicate(timeout=60)[0] for moving in moves)
+    said = sorted(without_progress(moving.communicate(timeout=60)[0]) for moving in moves)
     assert says(said[0], wording("move.done"))
     assert says(said[1], wording("move.already_running"))
     all_moved(cluster)

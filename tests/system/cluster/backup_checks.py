@@ -13,6 +13,7 @@ from kvshim.machine.facts.local_node import node_at
 from kvshim.store.backend.backend import Backend
 from kvshim.store.mvcc.store import Store
 from tests.support.backups import content
+from tests.support.messages import without_progress
 from tests.support.program import KVSHIM
 from tests.support.waiting import wait_until
 
@@ -35,7 +36,7 @@ def kvshim(*arguments: object, code: int = 0, program: Sequence[object] = (KVSHI
     )
     assert done.returncode == code, done.stdout
     assert "Traceback" not in done.stdout
-    return done.stdout
+    return without_progress(done.stdout)
 
 
 def restore(url: object, data_dir: Path, *options: object, **named: Any) -> str:

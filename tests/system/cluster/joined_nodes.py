@@ -14,6 +14,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
 from kvshim.pb.etcd import rpc_pb2
 from tests.support.launcher import Launcher
+from tests.support.messages import without_progress
 from tests.support.ports import free_ports
 from tests.support.previous_versions import Previous
 from tests.support.program import KVSHIM
@@ -171,6 +172,7 @@ def run(*arguments: str, code: int | None = 0) -> subprocess.CompletedProcess[st
     done = subprocess.run(
         [str(KVSHIM), *arguments], capture_output=True, text=True, timeout=90, check=False
     )
+    done.stderr = without_progress(done.stderr)
     assert "Traceback" not in done.stderr
     assert code in (None, done.returncode), done.stderr
     return done

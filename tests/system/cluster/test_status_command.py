@@ -16,7 +16,7 @@ import pytest
 from kvshim.logs import LogEvent
 from tests.support.datastore import REPOSITORY, Datastore, Kind
 from tests.support.grpc_client import EtcdClient
-from tests.support.messages import pattern, says, wording
+from tests.support.messages import pattern, says, without_progress, wording
 from tests.support.ports import free_ports
 from tests.support.program import KVSHIM
 from tests.system.cluster.clients import client
@@ -142,7 +142,7 @@ def test_status_without_permission_names_the_users_that_have_it(
     assert done.returncode == 1
     who = r"(?!root and)(\S+ and )?root"
     expected = pattern(wording("admin_socket.no_permission", users="WHO")).replace("WHO", who)
-    (line,) = done.stderr.splitlines()
+    (line,) = without_progress(done.stderr).splitlines()
     assert re.fullmatch(f"kvshim: {expected}", line)
 
 

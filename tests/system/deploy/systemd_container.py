@@ -11,6 +11,7 @@ from conformance.real_cluster import cgroups
 from kvshim.base.launch import UNIT
 from tests.support.datastore import ETCDCTL, REPOSITORY
 from tests.support.debian import succeed
+from tests.support.messages import without_progress
 from tests.support.program import KVSHIM
 from tests.support.terminal import paste
 from tests.support.waiting import wait_until
@@ -70,7 +71,7 @@ class Container:
         self.enter = ("nsenter", "--all", f"--target={pid}")
 
     def run(self, script: str) -> str:
-        return succeed(*self.enter, "sh", "-ec", script).strip()
+        return without_progress(succeed(*self.enter, "sh", "-ec", script)).strip()
 
     def paste(self, command: str) -> str:
         """Run a printed command on a terminal."""

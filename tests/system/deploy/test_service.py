@@ -16,7 +16,7 @@ from kvshim.machine.kubernetes.k0s.steps import K0s
 from kvshim.machine.kubernetes.k3s.steps import K3s
 from kvshim.machine.kubernetes.microk8s.steps import MicroK8s
 from kvshim.machine.services import service
-from tests.support.messages import pattern, wording
+from tests.support.messages import pattern, without_progress, wording
 from tests.support.program import KVSHIM
 
 pytestmark = pytest.mark.ci
@@ -129,7 +129,8 @@ def test_install_service_without_systemd_is_refused(command, tmp_path):
     no_systemctl = {**os.environ, "PATH": str(tmp_path)}
     done = subprocess.run(command, env=no_systemctl, capture_output=True, text=True, check=False)
     assert done.returncode == 1
-    assert done.stderr.startswith("kvshim: " + wording("service.no_systemd")), done.stderr
+    said = without_progress(done.stderr)
+    assert said.startswith("kvshim: " + wording("service.no_systemd")), said
     assert not (tmp_path / "data").exists()
 
 
