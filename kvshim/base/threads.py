@@ -3,8 +3,10 @@
 import errno
 import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from concurrent.futures import ThreadPoolExecutor
 
 _NO_THREAD: Final = "cannot start a thread: a limit on tasks or memory is reached"
 
@@ -26,6 +28,8 @@ def start_pool(
 
     A pool that starts threads on demand raises an error from `submit`, and still runs the job.
     """
+    from concurrent.futures import ThreadPoolExecutor  # slow to import, and commands need none
+
     pool = ThreadPoolExecutor(size, name, initializer)
     all_started = threading.Event()
     try:

@@ -17,11 +17,8 @@ from kvshim.cluster.operator.local_nodes import main_process_data_dir, running_d
 from kvshim.config.normalize import expand_path, resolve_data_dir
 from kvshim.config.service_variables import SERVICE_DATA_DIR, service_data_dir
 from kvshim.machine.facts.permissions import may_read
-from kvshim.store.backend.datadir import RAFT_NAME
-from kvshim.store.backend.member_file import Began, read_member
 from kvshim.store.backend.own_files import OF_A_MEMBER, own_files
 from raft.paths import exists, is_dir
-from raft.storage.entry_file import entries_path
 
 _MISTAKEN_VARIABLE = "KVSHIM_DATA_DIR"
 
@@ -111,6 +108,10 @@ def _has_own_files(directory: Path) -> bool:
 
 def _has_never_served(directory: Path) -> bool:
     """As after a bare `kvshim` whose port was in use: its log has only the initial members."""
+    from kvshim.store.backend.datadir import RAFT_NAME
+    from kvshim.store.backend.member_file import Began, read_member
+    from raft.storage.entry_file import entries_path
+
     with suppress(KvshimError, OSError):
         if (note := read_member(directory)) and note.began is Began.FOUNDED:
             of_a_run = entries_path(directory / RAFT_NAME), directory / SOCKET_NAME

@@ -31,7 +31,7 @@ from kvshim.config import (
 )
 from kvshim.config.build_notify import build_notify
 from kvshim.config.data_dir import build_data_dir
-from kvshim.config.load import unchecked_settings
+from kvshim.config.loading import unchecked_settings
 from kvshim.config.model import NotifyConfig
 from kvshim.logs import LogEvent, NodeLog
 from kvshim.node.python_output import python_output_logged

@@ -12,7 +12,7 @@ from kvshim.base.launch import POD_ADDRESS, POD_VARIABLE, STOP_PREFIX, in_contai
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.errors import ConfigError
 from kvshim.config.flag_tables import BY_NAME, env_name
-from kvshim.config.normalize import normalize_names, normalize_variable
+from kvshim.config.normalize import CONFIG_FILE_VARIABLE, normalize_names, normalize_variable
 from kvshim.config.settings import (
     SECRET_FLAGS,
     NoticeKind,
@@ -39,7 +39,6 @@ _WHY_IGNORED = {
     " `etcdctl user add root` and `etcdctl auth enable`",
 }
 
-CONFIG_FILE_VARIABLE = "ETCD_CONFIG_FILE"
 UNENCRYPTED_VARIABLE = "KVSHIM_BACKUP_UNENCRYPTED"
 """Allows a new bucket without a key. It has no flag, with which 0.8.0 would not start."""
 

@@ -17,6 +17,8 @@ from kvshim.config.errors import ConfigError
 from raft.paths import exists
 from raft.text_files import is_quoted, unquoted
 
+CONFIG_FILE_VARIABLE: Final = "ETCD_CONFIG_FILE"
+
 _BYTE_ORDER_MARK: Final = "\ufeff"
 _COMMENT: Final = re.compile(r"\s#")
 _UNDECODABLE: Final = re.compile("[\udc80-\udcff]")

@@ -1,6 +1,7 @@
 """Reads and updates the service's environment file, preserving the operator's own lines.
 
-Only the lines of given settings change. New settings are appended.
+Only the lines of given settings change. New settings are appended. Every command imports this
+module, so the tables of flags are loaded only where they are needed.
 """
 
 import os
@@ -11,11 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.config.backup_url import BackupUrl
-from kvshim.config.config_file import load_config_file
-from kvshim.config.environment import CONFIG_FILE_VARIABLE
 from kvshim.config.errors import ConfigError
-from kvshim.config.flag_tables import BY_NAME, env_name
-from kvshim.config.normalize import normalize_variable, resolve_data_dir
+from kvshim.config.normalize import CONFIG_FILE_VARIABLE, normalize_variable, resolve_data_dir
 from raft.text_files import read_text
 
 VARIABLES: Final = Path("/etc/default/kvshim")
@@ -64,6 +62,8 @@ def variables_text(path: Path) -> str:
 
 def service_setting(flag: str) -> str:
     """A setting as the service's node reads it; empty if it is not given."""
+    from kvshim.config.flag_tables import BY_NAME, env_name
+
     variable = service_variables().get(env_name(BY_NAME[flag]), "")
     return _in_config_file(flag) or normalize_variable(variable)
 
@@ -90,6 +90,8 @@ def data_dir_of_variables() -> Path:
 
 def _in_config_file(flag: str) -> str:
     if path := normalize_variable(service_variables().get(CONFIG_FILE_VARIABLE, "")):
+        from kvshim.config.config_file import load_config_file
+
         with suppress(ConfigError):
             settings, _ = load_config_file(Path(path))
             return settings.texts.get(flag, "")

@@ -40,7 +40,7 @@ from kvshim.cluster.membership.timing import (
     request_timeout_seconds,
     with_scaled_timeouts,
 )
-from kvshim.cluster.operator.admin_socket import AdminServer
+from kvshim.cluster.operator.admin_server import AdminServer
 from kvshim.cluster.operator.client_expiry import ClientExpiry
 from kvshim.cluster.operator.component import Operator
 from kvshim.cluster.operator.kubernetes_watch import KubernetesWatch

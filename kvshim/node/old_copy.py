@@ -23,7 +23,8 @@ from kvshim.base.errors import KvshimError, StartupError
 from kvshim.base.launch import COVERED_VARIABLE
 from kvshim.base.periodic import next_tick
 from kvshim.base.text import shell
-from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminServer
+from kvshim.cluster.operator.admin_server import AdminServer
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.cluster.upkeep.disk_space import CHECK_SECONDS
 from kvshim.config import Config
 from kvshim.logs import LogEvent, NodeLog

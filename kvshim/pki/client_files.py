@@ -7,12 +7,13 @@ import time
 from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from kvshim.base.errors import os_errors_as
 from kvshim.base.files import create_private, rename_durably
 from kvshim.pki.certificates import PkiError, key_pem, new_key
 from kvshim.pki.client_ca import ClientAuthority
+from kvshim.pki.client_paths import FILE_NAMES, ClientFiles
 from kvshim.pki.files import Pki, certificate_in
 from raft.fsync import sync_file
 from raft.paths import exists
@@ -20,21 +21,7 @@ from raft.paths import exists
 API_SERVER: Final = "kube-apiserver"
 """The default name in a client's certificate."""
 
-_CA: Final = "ca.crt"
-_CERTIFICATE: Final = "client.crt"
-_KEY: Final = "client.key"
-FILE_NAMES: Final = (_CA, _CERTIFICATE, _KEY)
 _KEY_MODE_MAX: Final = 0o660
-
-
-class ClientFiles(NamedTuple):
-    ca: Path
-    certificate: Path
-    key: Path
-
-    @classmethod
-    def in_folder(cls, folder: Path) -> ClientFiles:
-        return cls(folder / _CA, folder / _CERTIFICATE, folder / _KEY)
 
 
 def issue_into(folder: Path, pki: Pki, authority: ClientAuthority, name: str, days: int) -> bytes:
@@ -76,7 +63,7 @@ def _check_folder(folder: Path, pki: Pki) -> None:
     if taken is None:
         return
     with suppress(PkiError):
-        if certificate_in(folder / _CA) == pki.ca_certificate():
+        if certificate_in(ClientFiles.in_folder(folder).ca) == pki.ca_certificate():
             return
     raise PkiError(
         f"{taken} already exists and does not belong to this cluster: pass another directory in"

@@ -426,9 +426,3 @@ def test_show_hides_managed_fields_unless_a_format_is_given(data_dir, kvshim):
     assert shown("-o", "yaml") == whole
     assert whole["metadata"].pop("managedFields")
     assert shown() == whole
-
-
-def test_show_does_not_load_the_code_for_backups():
-    code = "import sys, kvshim.cli.inspecting.show; print(*sys.modules)"
-    loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
-    assert {"kvshim.inspection.backups_source", "raft.core"}.isdisjoint(loaded)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kvshim.cli.main import main
-from kvshim.cluster.operator.admin_socket import AdminServer
+from kvshim.cluster.operator.admin_server import AdminServer
 from kvshim.logs import make_logger
 from tests.pki.cluster import KeptLines, cluster_of_one
 

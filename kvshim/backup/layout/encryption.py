@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, BinaryIO, Final, Protocol
 
 from kvshim.backup.layout.names import cluster_folder
 from kvshim.backup.layout.passphrase_doubts import Doubt, doubt_about
-from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
 from kvshim.base.errors import KvshimError
 from kvshim.base.lazy import LazyModule, install_advice
 from raft.paths import read_settings
@@ -163,6 +162,8 @@ def keys_in(key_files: Iterable[Path]) -> Keyring:
 
 async def read_key_file(path: Path) -> tuple[Keyring, int]:
     """`read_keyring` with a deadline, and the file's mode. Raises `KeyFileError`, `OSError`."""
+    from kvshim.base.blocking_calls import BlockingCalls, CallTimeout  # `status` needs no asyncio
+
     try:
         return await BlockingCalls("backup key", path).run(
             lambda: (read_keyring(path), path.stat().st_mode), _FILE_SECONDS_MAX

@@ -23,7 +23,8 @@ from kvshim.machine.kubernetes.advice import unread_folder_lines
 from kvshim.machine.kubernetes.kubeadm import kubeadm_settings
 from kvshim.pki.certificates import PkiError, inspect
 from kvshim.pki.client_ca import CLIENT_VALIDITY, ClientAuthority
-from kvshim.pki.client_files import API_SERVER, FILE_NAMES, issue_into
+from kvshim.pki.client_files import API_SERVER, issue_into
+from kvshim.pki.client_paths import FILE_NAMES
 from kvshim.pki.clock import is_set
 from kvshim.pki.files import Pki
 

@@ -12,7 +12,8 @@ from kvshim.cli.output import say
 from kvshim.inspection.scratch import scratch_dir
 from kvshim.pki.certificates import PkiError, inspect
 from kvshim.pki.client_ca import CLIENT_VALIDITY
-from kvshim.pki.client_files import ClientFiles, issue_into
+from kvshim.pki.client_files import issue_into
+from kvshim.pki.client_paths import ClientFiles
 from kvshim.pki.files import Pki, certificate_in
 
 

@@ -33,7 +33,6 @@ from kvshim.cli.waiting import showing
 from kvshim.cluster.operator.admin_socket import AdminError, NotRunning
 from kvshim.config.service_variables import is_service_data_dir
 from kvshim.config.values import parse_duration
-from kvshim.machine.facts.causes import with_host_causes
 from kvshim.machine.facts.local_node import ask_node
 from kvshim.machine.facts.verdict import BACKUP_ADVICE, CANNOT_WRITE, NEEDS_ATTENTION, check_line
 
@@ -164,7 +163,16 @@ def _wait(data_dir: Path, timeout: str) -> tuple[NodeStatus, str]:
 
 def _local_source(data_dir: Path) -> Callable[[], NodeStatus]:
     refreshes = count()
-    return lambda: with_host_causes(ask_node(data_dir, reuses_check=next(refreshes) > 0), data_dir)
+
+    def ask() -> NodeStatus:
+        status = ask_node(data_dir, reuses_check=next(refreshes) > 0)
+        if not is_service_data_dir(data_dir):
+            return status
+        from kvshim.machine.facts.causes import with_host_causes  # slow to import
+
+        return with_host_causes(status, data_dir)
+
+    return ask
 
 
 def _where_commands_run(shown: Sequence[str]) -> list[str]:

@@ -24,7 +24,8 @@ from kvshim.cli.admin_options import (
     output_option,
     run_command,
 )
-from kvshim.cli.backup_source import BackupSource, check_pin, cluster_option, key_file_option
+from kvshim.cli.backup_options import check_pin, cluster_option, key_file_option
+from kvshim.cli.backup_source import BackupSource
 from kvshim.cli.data import backup_list, backup_prune
 from kvshim.cli.output import outliving_reader, say
 from kvshim.cli.progress import working

@@ -17,7 +17,7 @@ from kvshim.base.advice import STEP_PREFIX, Step, labelled, lines, printed
 from kvshim.base.errors import CommandUsageError, KvshimError, os_errors_as
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import DataDirPath, FilePath, run_command
-from kvshim.cli.backup_source import use_service_credentials
+from kvshim.cli.backup_options import use_service_credentials
 from kvshim.cli.data.damaged_source import naming_the_way_out
 from kvshim.cli.data.import_url import is_url, url_argument, url_from_file, url_from_variable
 from kvshim.cli.output import outliving_reader, say

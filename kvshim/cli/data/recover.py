@@ -23,7 +23,7 @@ from kvshim.base.advice import Needs, Step, printed
 from kvshim.base.errors import CommandUsageError, DataLost
 from kvshim.base.text import printable
 from kvshim.cli.admin_options import FilePath, click_command, data_dir_option, data_dir_to_change
-from kvshim.cli.backup_source import use_service_credentials
+from kvshim.cli.backup_options import use_service_credentials
 from kvshim.cli.data.backup_trial import with_tried_backups
 from kvshim.cli.data.salvage_price import (
     name_losses,

@@ -19,7 +19,7 @@ from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import shell
 from kvshim.cli.admin_options import DataDirPath, click_command
-from kvshim.cli.backup_source import refuse_backup_file, use_service_credentials
+from kvshim.cli.backup_options import refuse_backup_file, use_service_credentials
 from kvshim.cli.become_node import become_node
 from kvshim.cli.data import import_data
 from kvshim.cli.data.damaged_source import restore_file
@@ -37,10 +37,11 @@ from kvshim.config.service_variables import (
     service_setting,
 )
 from kvshim.config.url import Url
-from kvshim.machine.backups.backup_access import holds_backups, service_key_files
+from kvshim.machine.backups.backup_access import holds_backups
 from kvshim.machine.backups.slow_destination import require_response
 from kvshim.machine.backups.store_credentials import (
     credentials_among,
+    service_key_files,
 )
 from kvshim.machine.facts.permissions import in_users_home
 from kvshim.machine.facts.service_settings import is_installed

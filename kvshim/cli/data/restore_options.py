@@ -9,7 +9,7 @@ import click
 
 from kvshim.backup.restore.restore_plan import RestorePoint
 from kvshim.base.errors import CommandUsageError
-from kvshim.cli.backup_source import check_pin, cluster_option, key_file_option
+from kvshim.cli.backup_options import check_pin, cluster_option, key_file_option
 from kvshim.cli.time_option import parse_time
 from kvshim.machine.restore.restore_choice import Choice
 

@@ -16,7 +16,7 @@ from kvshim.base.advice import finding_and_steps, with_steps
 from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.base.progress import Progress
 from kvshim.cli.admin_options import FilePath, data_dir_to_read, data_dir_unless
-from kvshim.cli.backup_source import (
+from kvshim.cli.backup_options import (
     cluster_option,
     key_file_option,
     refuse_backup_file,
@@ -36,8 +36,7 @@ from kvshim.inspection.periods import When
 from kvshim.inspection.scratch import remove_leftovers, scratch_dir
 from kvshim.inspection.source import Moment
 from kvshim.inspection.store_source import StoreSource
-from kvshim.machine.backups.backup_access import holds_backups, service_key_files
-from kvshim.machine.backups.slow_destination import require_response
+from kvshim.machine.backups.store_credentials import service_key_files
 from kvshim.machine.facts.permissions import refuse_unreadable
 from kvshim.machine.kubernetes.advice import encryption_file
 from kvshim.store.backend.paged_reader import store_in
@@ -342,6 +341,9 @@ def _encryption(path: Path | None) -> EncryptionConfig | None:
 
 def _stored_at(source: str) -> Path | None:
     """The file or directory of a store that --from names; None for a backup destination."""
+    from kvshim.machine.backups.backup_access import holds_backups
+    from kvshim.machine.backups.slow_destination import require_response
+
     require_response(TERMINAL, source)
     path = BackupUrl(source).folder
     if path is None or holds_backups(path):

@@ -22,7 +22,6 @@ from pathlib import Path
 from typing import Final, Self
 
 from kvshim.base.files import write_text_durably
-from kvshim.store.backend.member_file import MEMBER_NAME
 
 ADDRESS_NAME: Final = "admin.json"
 
@@ -69,6 +68,8 @@ class AbstractSocket:
     @classmethod
     def derive(cls, directory: Path, uid: int) -> Self:
         """The address for a directory that is a copy of the node's. Raises `OSError`."""
+        from kvshim.store.backend.member_file import MEMBER_NAME  # slow to import, for `status`
+
         here, note = _id_of(directory), (directory / MEMBER_NAME).read_bytes()
         return cls(f"kvshim-copy-{here}", uid, hashlib.sha256(note).hexdigest())
 

@@ -14,7 +14,8 @@ from kvshim.cluster.membership.component import ClusterMembership
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.member_calls import STATUS
 from kvshim.cluster.membership.peers import Peers
-from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminServer
+from kvshim.cluster.operator.admin_server import AdminServer
+from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.cluster.operator.diagnosis import one_way, runs_twice
 from kvshim.cluster.operator.leader_changes import LeaderChangeLog
 from kvshim.cluster.operator.member_causes import address_gone, crash_loop

@@ -12,8 +12,6 @@ from typing import Final
 
 from google_crc32c import value as checksum_of
 
-from kvshim.base.requests import NotPlain, varint_at
-
 MAGIC: Final = b"\0k8s"
 PLAIN_BYTES_MAX: Final = 1472 * 1024
 """The API server compresses no larger value, and refuses to read one."""
@@ -45,6 +43,8 @@ def decompress(value: bytes) -> bytes:
 
 
 def _inflate(body: bytes) -> bytes:
+    from kvshim.base.requests import NotPlain, varint_at  # it loads all messages of etcd
+
     stream = zlib.decompressobj(-zlib.MAX_WBITS)
     try:
         length, start = varint_at(body, 0, len(body))

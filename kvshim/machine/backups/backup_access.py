@@ -20,7 +20,6 @@ from kvshim.backup.layout.names import cluster_named
 from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import shell
 from kvshim.config.backup_url import BackupUrl, check_backup_url
-from kvshim.config.service_variables import service_setting
 from kvshim.machine.dialog import Dialog, Said
 from kvshim.machine.facts.permissions import refuse_unreadable
 from raft.paths import exists, is_dir
@@ -81,9 +80,3 @@ async def nearby_backups(url: str) -> str:
                 if any(cluster_named(each[:-1]) for each in await destination.folders(name)):
                     found.append(f"{url.rstrip('/')}/{name[:-1]}")
     return f": did you mean {' or '.join(map(shell, found))}?" if found else ""
-
-
-def service_key_files() -> list[Path]:
-    """The service's key file, if this user may read it."""
-    file = service_setting("backup-key-file")
-    return [Path(file)] if file and os.access(file, os.R_OK) else []

@@ -1,4 +1,4 @@
-"""The variables with which an object store is reached, as a value.
+"""The variables with which an object store is reached, as a value, and the service's key file.
 
 The store's library reads them only from the environment, so `lend` puts them there.
 """
@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.config.managed_files import CONNECTION_VARIABLE, credentials_for
-from kvshim.config.service_variables import is_service_data_dir, service_variables
+from kvshim.config.service_variables import is_service_data_dir, service_setting, service_variables
 
 type StoreCredentials = Mapping[str, str]
 """Keys and endpoints for any cloud, with the proxies and CAs of the connection."""
@@ -57,3 +57,9 @@ def lend(credentials: StoreCredentials) -> None:
 
 def _named(variables: Mapping[str, str], prefixes: tuple[str, ...]) -> dict[str, str]:
     return {name: text for name, text in variables.items() if name.startswith(prefixes)}
+
+
+def service_key_files() -> list[Path]:
+    """The service's key file, if this user may read it."""
+    file = service_setting("backup-key-file")
+    return [Path(file)] if file and os.access(file, os.R_OK) else []

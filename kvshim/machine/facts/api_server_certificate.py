@@ -9,7 +9,7 @@ from kvshim.config.service_variables import is_service_data_dir, service_setting
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import UsedStore
 from kvshim.pki.certificates import CertificateInfo, inspect
-from kvshim.pki.client_files import ClientFiles
+from kvshim.pki.client_paths import ClientFiles
 from kvshim.pki.files import certificate_in
 
 

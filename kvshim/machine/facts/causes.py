@@ -14,7 +14,6 @@ from kvshim.base.errors import KvshimError
 from kvshim.config import SetupFor
 from kvshim.config.service_variables import is_service_data_dir, service_setting
 from kvshim.machine.facts import service_state, unfinished
-from kvshim.machine.facts.k3s_causes import k3s_causes
 from kvshim.machine.facts.replaced_clusters import awaited_clusters, note_in
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import UsedStore
@@ -81,6 +80,8 @@ def _causes(kind: SetupFor, status: NodeStatus, data_dir: Path) -> Iterator[Caus
                 member_id,
             )
         elif isinstance(kubernetes, K3sSettings):
+            from kvshim.machine.facts.k3s_causes import k3s_causes  # slow to import
+
             yield from k3s_causes(kubernetes, status, data_dir)
     if service_state.has_systemd() and service_state.unit_property("UnitFileState") == "disabled":
         yield StatusCode.NOT_ENABLED.cause(

@@ -13,7 +13,7 @@ from kvshim.machine.facts.replaced_clusters import note_in
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import DistributionSettings, UsedStore
 from kvshim.machine.kubernetes.microk8s.settings import MicroK8sSettings
-from kvshim.pki.client_files import ClientFiles
+from kvshim.pki.client_paths import ClientFiles
 from kvshim.store.backend.member_file import Began, read_member
 from raft.paths import exists
 

@@ -21,7 +21,7 @@ from kvshim.machine.kubernetes.k3s.settings import K3sSettings
 
 if TYPE_CHECKING:
     from kvshim.machine.kubernetes.steps import Distribution
-    from kvshim.pki.client_files import ClientFiles
+    from kvshim.pki.client_paths import ClientFiles
 
 
 def new_certificate_lines(data_dir: Path) -> Iterator[str]:

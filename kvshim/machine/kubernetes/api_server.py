@@ -8,7 +8,8 @@ from kvshim.machine.kubernetes.distribution import DistributionSettings
 from kvshim.machine.kubernetes.sources import StoreEndpoint
 from kvshim.machine.kubernetes.steps import MigrationError
 from kvshim.pki.certificates import PkiError, inspect, is_issued_by_kvshim, load_key
-from kvshim.pki.client_files import ClientFiles, copy_over
+from kvshim.pki.client_files import copy_over
+from kvshim.pki.client_paths import ClientFiles
 from kvshim.pki.files import Pki, certificate_in, certificates_in
 from raft.paths import is_file, read_settings
 

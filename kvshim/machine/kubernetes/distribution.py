@@ -11,7 +11,7 @@ from kvshim.base.text import shell
 from kvshim.config import SetupFor
 from kvshim.config.own_host import is_own_host
 from kvshim.config.url import parse_url
-from kvshim.pki.client_files import ClientFiles
+from kvshim.pki.client_paths import ClientFiles
 from raft.paths import exists
 
 

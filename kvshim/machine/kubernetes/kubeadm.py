@@ -11,7 +11,7 @@ from kvshim.config import SetupFor
 from kvshim.machine.kubernetes.distribution import DistributionSettings, ExternalEtcd, key_prefix
 from kvshim.machine.kubernetes.foreign_settings import read_text
 from kvshim.machine.root_shell import as_root
-from kvshim.pki.client_files import FILE_NAMES, ClientFiles
+from kvshim.pki.client_paths import FILE_NAMES, ClientFiles
 from raft.paths import exists
 
 _MANIFESTS: Final = "etc/kubernetes/manifests"

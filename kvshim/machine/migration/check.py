@@ -16,7 +16,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress
 from kvshim.base.text import shell
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
-from kvshim.config.load import unchecked_settings
+from kvshim.config.loading import unchecked_settings
 from kvshim.config.own_host import is_own_host
 from kvshim.config.service_variables import service_variables
 from kvshim.config.url import ANYWHERE, Url, parse_url

@@ -11,12 +11,8 @@ from kvshim.backup.layout.times import format_age, format_moment
 from kvshim.backup.restore.restore_plan import RebuiltStore, RestorePlan, RestorePoint, plan_restore
 from kvshim.backup.restore.restore_selection import BackupNotFound, SeveralClusters
 from kvshim.backup.restore.restore_target import TimeSeenTwice
-from kvshim.machine.backups.backup_access import (
-    nearby_backups,
-    open_backups,
-    read_keys,
-    service_key_files,
-)
+from kvshim.machine.backups.backup_access import nearby_backups, open_backups, read_keys
+from kvshim.machine.backups.store_credentials import service_key_files
 from kvshim.machine.dialog import Dialog, Said
 from kvshim.machine.facts.replaced_clusters import kept_clusters, note_in
 

@@ -13,7 +13,7 @@ from kvshim.backup.restore.restore_plan import RestorePlan, RestorePoint
 from kvshim.base.advice import Step, under
 from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import KvshimError
-from kvshim.machine.backups.backup_access import service_key_files
+from kvshim.machine.backups.store_credentials import service_key_files
 from kvshim.machine.dialog import Dialog
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap, hash_of

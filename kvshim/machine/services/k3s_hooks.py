@@ -12,7 +12,7 @@ from typing import Final
 from kvshim.backup.layout.encryption import Keyring
 from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError, os_errors_as
-from kvshim.machine.backups.backup_access import service_key_files
+from kvshim.machine.backups.store_credentials import service_key_files
 from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import unfinished
 from kvshim.machine.kubernetes import distributions

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from kvshim.base.files import write_atomically
 from kvshim.config.build_notify import url_file
-from kvshim.config.load import unchecked_settings
+from kvshim.config.loading import unchecked_settings
 from kvshim.machine.dialog import Dialog, Said
 from kvshim.machine.services.systemd import URL_COPIES, ServiceError
 from kvshim.notifications.delivery import Recipients

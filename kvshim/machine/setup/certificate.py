@@ -10,7 +10,8 @@ from kvshim.machine.kubernetes.api_server import is_outdated
 from kvshim.machine.setup.fetching import fetch
 from kvshim.pki import operations
 from kvshim.pki.certificates import PkiError, inspect, is_issued_by_kvshim
-from kvshim.pki.client_files import API_SERVER, ClientFiles, write_files
+from kvshim.pki.client_files import API_SERVER, write_files
+from kvshim.pki.client_paths import ClientFiles
 from kvshim.pki.files import Pki, certificate_in, certificates_in
 from raft.paths import exists
 

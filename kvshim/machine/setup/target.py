@@ -14,7 +14,7 @@ from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.api_server import ApiServerCertificate
 from kvshim.machine.root_shell import as_root
 from kvshim.machine.services import systemd
-from kvshim.pki.client_files import ClientFiles
+from kvshim.pki.client_paths import ClientFiles
 from raft.paths import exists
 
 

@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import ClusterHasNoLeader, KvshimError
-from kvshim.cluster.operator.admin_socket import NOT_BEGUN_CODE, SOCKET_NAME, AdminServer
+from kvshim.cluster.operator.admin_server import AdminServer
+from kvshim.cluster.operator.admin_socket import NOT_BEGUN_CODE, SOCKET_NAME
 from kvshim.config import Config
 from kvshim.logs import Logger
 from kvshim.metrics.registry import Metrics

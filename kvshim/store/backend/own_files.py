@@ -17,12 +17,10 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import EtcdDataFound, StartupError
-from kvshim.pki.files import Pki
 from kvshim.store.backend import schema
 from kvshim.store.backend.files import wal_of
 from raft.paths import exists, is_dir, is_file
 from raft.snapshot_names import INCOMING, OUTGOING
-from raft.storage import format as log_format
 
 LOCK_NAME: Final = "lock"
 
@@ -83,8 +81,6 @@ _FOLDER: Final = re.compile(
     f"({_OLD_DATA}/)?{_PKI_FOLDER}|{_OLD_DATA}|{BACKUPS_NAME}|fixtures(/client|/peer)?"
     f"|{SET_ASIDE_FOLDER}|{DAMAGED_FOLDER}"
 )
-
-_APPLICATION_IDS: Final = (schema.APPLICATION_ID, log_format.APPLICATION_ID)
 
 
 class Listing:
@@ -194,6 +190,8 @@ def _list_folder(directory: Path, prefix: str) -> Listing:
 
 
 def _add_folder(found: Listing, directory: Path, name: str) -> None:
+    from kvshim.pki.files import Pki  # slow to import, for `status`
+
     path = directory / name
     try:
         contents = _list_folder(directory, name + "/")
@@ -240,11 +238,14 @@ def _shows_use(directory: Path, name: str) -> bool:
         head = _head(path)
         return b'"cluster_id"' in head and b'"member_id"' in head
     if name.endswith(".db") and (STORE.fullmatch(name) or LOG.fullmatch(name)):
+        from raft.storage import format as log_format  # it loads SQLite, and `status` needs none
+
         head = _head(path)
         # The id in SQLite's header, which may still be in the WAL only.
         application_id = int.from_bytes(head[68:72], "big")
         return head.startswith(b"SQLite format 3\0") and (
-            application_id in _APPLICATION_IDS or exists(wal_of(path))
+            application_id in (schema.APPLICATION_ID, log_format.APPLICATION_ID)
+            or exists(wal_of(path))
         )
     return False
 

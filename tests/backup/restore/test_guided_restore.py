@@ -28,7 +28,7 @@ from kvshim.backup.layout.encryption import cipher_for, new_backup_key
 from kvshim.backup.layout.names import KEYS
 from kvshim.backup.layout.times import format_moment
 from kvshim.base.errors import CommandUsageError, KvshimError
-from kvshim.cli.backup_source import use_service_credentials
+from kvshim.cli.backup_options import use_service_credentials
 from kvshim.cli.cluster import join
 from kvshim.cli.data import backup, recover, restore
 from kvshim.cli.terminal import TERMINAL

@@ -15,12 +15,11 @@ from kvshim.admin.calls import AdminCall, Empty
 from kvshim.base.advice import Step, lines
 from kvshim.base.errors import ClusterHasNoLeader, KvshimError
 from kvshim.cluster.operator.abstract_socket import AbstractSocket
+from kvshim.cluster.operator.admin_server import REQUEST_BYTES_MAX, AdminServer
 from kvshim.cluster.operator.admin_socket import (
     NOT_BEGUN_CODE,
-    REQUEST_BYTES_MAX,
     AdminClient,
     AdminError,
-    AdminServer,
     NotBegun,
 )
 from kvshim.logs import make_logger
@@ -256,7 +255,7 @@ async def test_abstract_socket_of_an_older_node_is_reached(without_modes, tmp_pa
 
 
 async def test_kubeadm_pod_that_cannot_write_its_address_uses_a_socket_file(tmp_path, monkeypatch):
-    monkeypatch.setattr("kvshim.cluster.operator.admin_socket.is_kubeadm_pod", lambda: True)
+    monkeypatch.setattr("kvshim.cluster.operator.admin_server.is_kubeadm_pod", lambda: True)
     (tmp_path / "admin.json.tmp").mkdir()
     server = AdminServer(tmp_path / "admin.sock", HANDLERS, make_logger(Lines(), [], 50))
     await server.start()

@@ -17,7 +17,7 @@ from kvshim.machine.kubernetes import advice
 from kvshim.machine.kubernetes.sources import StoreEndpoint
 from kvshim.machine.migration.check import check_migration
 from kvshim.pki.certificates import inspect
-from kvshim.pki.client_files import ClientFiles
+from kvshim.pki.client_paths import ClientFiles
 from kvshim.pki.files import certificate_in
 from tests.machine.migration.made_up import ARGS, K0S, K3S, installed
 from tests.support.distributions import SNAP, k0s_files, k3s_files, microk8s_files

@@ -23,7 +23,7 @@ from kvshim.machine.kubernetes.foreign_settings import (
 )
 from kvshim.machine.kubernetes.units import NO_COMMAND, read_unit, unit_files
 from kvshim.machine.root_shell import as_root
-from kvshim.pki.client_files import ClientFiles
+from kvshim.pki.client_paths import ClientFiles
 from raft.paths import exists
 
 EMPTY_CONFIG: Final = ("apiVersion: k0s.k0sproject.io/v1beta1", "kind: ClusterConfig", "spec:")

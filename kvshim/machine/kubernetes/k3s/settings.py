@@ -26,7 +26,7 @@ from kvshim.machine.kubernetes.foreign_settings import (
 )
 from kvshim.machine.kubernetes.units import NO_COMMAND, read_unit, unit_files
 from kvshim.machine.root_shell import as_root
-from kvshim.pki.client_files import ClientFiles
+from kvshim.pki.client_paths import ClientFiles
 from raft.paths import exists, is_dir, is_file
 
 DROP_IN_NAME: Final = "zz-kvshim.yaml"

@@ -51,7 +51,7 @@ from kvshim.machine.kubernetes.steps import (
     write_lines,
 )
 from kvshim.machine.kubernetes.units import unit_files
-from kvshim.pki.client_files import ClientFiles
+from kvshim.pki.client_paths import ClientFiles
 from raft.paths import exists
 
 _REPLACED: Final = ("datastore-endpoint", *TLS_SETTINGS, "cluster-init", "server")

@@ -14,14 +14,18 @@ from kvshim.config.config_file import load_config_file
 from kvshim.config.data_dir import unused_data_notices
 from kvshim.config.dispositions import resolve_flags
 from kvshim.config.environment import (
-    CONFIG_FILE_VARIABLE,
     apply_environment,
     given_variables,
     own_variables,
 )
 from kvshim.config.flag import SIZES
 from kvshim.config.model import Config
-from kvshim.config.normalize import expand_path, normalize_names, normalize_variable
+from kvshim.config.normalize import (
+    CONFIG_FILE_VARIABLE,
+    expand_path,
+    normalize_names,
+    normalize_variable,
+)
 from kvshim.config.protections import dropped_protections
 from kvshim.config.settings import NoticeKind, Settings, SettingWarning
 from kvshim.config.values import parse_size
