@@ -112,7 +112,7 @@ class RestoreTokens:
             return ""
         token = tokens.find(present)
         if not token and dialog.can_ask:
-            token = ask_for_token(dialog, present, "K3s's latest token")
+            token = ask_for_token(dialog, present, "K3s's token from its last rotation")
         if not token:
             dialog.say(
                 "Warning: K3s's token was rotated since that moment, and the new one is not known"

@@ -29,7 +29,7 @@ from raft.paths import exists
 MATCH_SECONDS_MAX: Final = 300.0
 """K3s writes a new token to its file first, and then to its store, which may be stalled."""
 
-FINISH: Final = Step("continue", "kvshim setup")
+FINISH: Final = Step("finish the remaining steps", "kvshim setup")
 
 _POLL_SECONDS: Final = 1.0
 
