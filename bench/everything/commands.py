@@ -144,15 +144,17 @@ class CommandScene:
             return (status.header.member_id == status.leader) == (member is self.first)
 
         def output() -> Iterator[None]:
-            while not has_data():
+            while not member.status():
                 size = member.log.stat().st_size
                 wait_until(partial(has_news, size), SECONDS_MAX, member.tail, every=0.1)
                 yield
 
         def has_news(size: int) -> bool:
-            return member.log.stat().st_size > size or has_data()
+            member.require_running()
+            return member.log.stat().st_size > size or member.status() is not None
 
         list(self.meter.awaited(output()))
+        wait_until(has_data, SECONDS_MAX, member.tail, every=0.1)
 
 
 @contextmanager
