@@ -2,8 +2,9 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
+from itertools import batched
 from pathlib import Path
-from typing import Self
+from typing import Final, Self
 
 from kvshim.backup.layout.times import format_time
 from kvshim.base.errors import KvshimError
@@ -22,6 +23,9 @@ from kvshim.inspection.source import (
 from kvshim.store.backend.paged_reader import PagedReader, store_in
 from kvshim.store.backend.version_ids import SUB_BITS, SUB_MAX
 from raft.paths import exists
+
+_EDITS_AT_ONCE: Final = 16
+"""A transaction costs as much as reading an edit, and their values are held in memory."""
 
 
 class _UnknownTimes:
@@ -117,9 +121,11 @@ class StoreSource:
                 yield Change(key, revision, sub, time_of(revision), created, bool(deleted), size)
 
     def edits(self, changes: Iterable[Change]) -> Iterator[Edit]:
-        for change in changes:
-            before, after = self._reader.edit(change.revision << SUB_BITS | change.sub)
-            yield Edit(change, before, None if change.deleted else after)
+        at_once = _EDITS_AT_ONCE if isinstance(changes, list) else 1  # a caller may stop early
+        for some in batched(changes, at_once, strict=False):
+            values = self._reader.edits([each.revision << SUB_BITS | each.sub for each in some])
+            for change, (before, after) in zip(some, values, strict=True):
+                yield Edit(change, before, None if change.deleted else after)
 
     def old_versions(self, selection: Selection, through: int) -> Iterator[tuple[bytes, int]]:
         """Key and size of each version that was replaced up to a revision, and not compacted."""

@@ -1,6 +1,7 @@
 """How two versions of a value differ, and which program made the change. None means absent."""
 
 import json
+import operator
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import Enum
@@ -140,7 +141,13 @@ def _compare(path: Path, old: object, new: object) -> Iterator[FieldChange]:
 
 def _is_same(old: object, new: object) -> bool:
     """Certainly, and without a walk in Python. To `==`, True is 1, and hidden values are equal."""
-    return old == new and (text := repr(old)) == repr(new) and HIDDEN not in text
+    if old != new:
+        return False
+    if type(old) is type(new) is str:
+        return True
+    if type(old) is type(new) is list and all(map(operator.is_, old, new, strict=True)):
+        return True
+    return (text := repr(old)) == repr(new) and HIDDEN not in text
 
 
 def _pair_items(old: list[Any], new: list[Any]) -> Iterator[tuple[int, object, object]]:

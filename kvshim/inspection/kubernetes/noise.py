@@ -59,9 +59,8 @@ def differs_only_in_status(before: bytes | None, after: bytes | None) -> bool:
     """Recognizes most noise in stored protobuf without decoding it. If False, ask `is_noise`."""
     if not (before and after and all(each.startswith(protobuf.MAGIC) for each in (before, after))):
         return False
-    paths = ("status",), ("metadata", "managedFields")
     try:
-        old, new = (protobuf.without(protobuf.unwrap(each), *paths) for each in (before, after))
+        old, new = protobuf.unwrap(before), protobuf.unwrap(after)
+        return protobuf.are_equal_except(old, new, ("status",), ("metadata", "managedFields"))
     except protobuf.DAMAGE:
         return False
-    return old == new

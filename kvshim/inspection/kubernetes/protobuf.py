@@ -71,12 +71,10 @@ def read_path(envelope: RuntimeUnknown, path: Path) -> Any:  # noqa: ANN401 - JS
     return _kind(envelope.api_version, envelope.kind).read(envelope.message, path)
 
 
-def without(envelope: RuntimeUnknown, *paths: Path) -> RuntimeUnknown:
-    """Without the fields at these paths, which lead through no list. Unknown fields stay."""
-    message, data = _kind(envelope.api_version, envelope.kind), envelope.message
-    for path in paths:
-        data = message.without(data, path)
-    return envelope._replace(message=data)
+def are_equal_except(old: RuntimeUnknown, new: RuntimeUnknown, *paths: Path) -> bool:
+    """Do they differ at most at these paths, which lead through no list? Unknown fields count."""
+    message = _kind(old.api_version, old.kind)
+    return old[:2] == new[:2] and message.are_equal_except(old.message, new.message, paths)
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,16 +141,18 @@ class _Message:
             check_depth(content)
         return content
 
-    def without(self, data: bytes, path: Path) -> bytes:
-        field, parsed = self._by_name.get(path[0]), self._parse(data)
-        if field is None or not field.name:
-            return data
-        if field.message and path[1:]:
-            inner = field.message.without(getattr(parsed, field.attribute), path[1:])
-            setattr(parsed, field.attribute, inner)
-        else:
-            parsed.ClearField(field.attribute)
-        return bytes(parsed.SerializeToString())
+    def are_equal_except(self, old: bytes, new: bytes, paths: Sequence[Path]) -> bool:
+        both, inner = (self._parse(old), self._parse(new)), []
+        for name, *rest in paths:
+            if (field := self._by_name.get(name)) and field.name:
+                if field.message and rest:
+                    before, after = (getattr(each, field.attribute) for each in both)
+                    inner.append((field.message, before, after, [tuple(rest)]))
+                for each in both:
+                    each.ClearField(field.attribute)
+        return both[0].SerializeToString() == both[1].SerializeToString() and all(
+            message.are_equal_except(*parts) for message, *parts in inner
+        )
 
     def read(self, data: bytes, path: Path) -> Any:  # noqa: ANN401 - JSON
         field = self._by_name.get(path[0])

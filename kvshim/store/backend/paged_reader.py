@@ -7,7 +7,7 @@ compaction removes them: a page raises `Outdated` if one has passed the revision
 
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
@@ -187,13 +187,16 @@ class PagedReader:
             raise Outdated(_COMPACTED)
         return self._verified(rows[0])
 
-    def edit(self, version_id: int) -> tuple[bytes | None, bytes]:
-        """The value that a version replaced, if any, and its own."""
-        rows = self._page(revision_of(version_id) - 1, _EDIT, (version_id,))
-        if not rows:
-            raise Outdated(_COMPACTED)
-        replaced, own = rows[0][:5], rows[0][5:]
-        return None if replaced[0] is None else self._verified(replaced), self._verified(own)
+    def edits(self, version_ids: Sequence[int]) -> Iterator[tuple[bytes | None, bytes]]:
+        """The value that each version replaced, if any, and its own. They are read as one page."""
+        with self._errors(), self._db:
+            compact_revision = self._rows(schema.READ_STATE)[0][1]
+            found = [self._rows(_EDIT, (each,)) for each in version_ids]
+        for version_id, rows in zip(version_ids, found, strict=True):
+            if not rows or compact_revision >= revision_of(version_id):
+                raise Outdated(_COMPACTED)
+            replaced, own = rows[0][:5], rows[0][5:]
+            yield None if replaced[0] is None else self._verified(replaced), self._verified(own)
 
     def close(self) -> None:
         self._file.close()
