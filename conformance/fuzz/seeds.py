@@ -72,7 +72,7 @@ def seeds() -> Iterator[tuple[str, bytes]]:
         yield "requests", bytes([len(READERS)]) + random_entry(random.Random(seed))[:500]
     for data in dqlite_files.seeds():
         yield "dqlite", data
-    yield "json", WHOLE + to_json(TXN).encode()
+    yield "json", WHOLE + to_json(TXN)
     yield "json", BYTEWISE + b'{"compare":[{"target":"MOD","key":"aw","mod_revision":7}]} {}'
 
 

@@ -175,7 +175,7 @@ def json(data: bytes) -> None:
         for piece in _pieces(data):
             for value in reader.read(piece):
                 message = parse(rpc_pb2.TxnRequest, value)
-                assert parse(rpc_pb2.TxnRequest, to_json(message).encode()) == message
+                assert parse(rpc_pb2.TxnRequest, to_json(message)) == message
     except NotJson:
         pass
 

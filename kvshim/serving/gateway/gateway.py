@@ -40,7 +40,7 @@ from kvshim.limits import LimitHits
 from kvshim.logs import LogEvent, Logger
 from kvshim.metrics.calls import CallMetrics, MethodMetrics
 from kvshim.serving.gateway.calls import GatewayCall, GatewayStream
-from kvshim.serving.gateway.mapping import compact, parse, refuse_long_txn, to_json, to_long_json
+from kvshim.serving.gateway.mapping import compact, parse, refuse_long_txn, to_json
 from kvshim.serving.gateway.routes import method_at
 from kvshim.serving.gateway.values import NotJson, ValueReader
 from kvshim.serving.transport.codec import CLIENT_API_VERSION, decode, encode, kind_of, unknown_path
@@ -354,11 +354,7 @@ async def _converted[T](size: int, convert: Callable[[], T]) -> T:
 
 
 async def _as_json(method: Method, data: bytes) -> bytes:
-    def convert() -> bytes:
-        message = _decoded(method, data)
-        return to_long_json(message) if len(data) > ON_LOOP_BYTES_MAX else to_json(message).encode()
-
-    return await _converted(len(data), convert)
+    return await _converted(len(data), lambda: to_json(_decoded(method, data)))
 
 
 def _decoded(method: Method, data: bytes) -> Message:

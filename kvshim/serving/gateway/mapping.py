@@ -2,8 +2,8 @@
 
 Bytes are base64, 64-bit integers are strings. Names are accepted in either spelling and written as
 in the .proto files; unknown names are ignored; fields with their default are left out.
-`json_format` does most of this, but accepts invalid base64, and repeated names, of which it takes
-the last value. Runs on any thread.
+`json_format` does most of the parsing, but accepts invalid base64, and repeated names, of which it
+takes the last value. Runs on any thread.
 """
 
 import base64
@@ -11,7 +11,8 @@ import binascii
 import io
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable
+from functools import cache
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
@@ -75,35 +76,56 @@ def parse(kind: type[Message], data: bytes) -> Message:
     return message
 
 
-def to_json(message: Message) -> str:
-    """A message as one line of JSON."""
-    return compact(json_format.MessageToDict(message, preserving_proto_field_name=True))
-
-
-def to_long_json(message: Message) -> bytes:
-    """The same, encoded. No step holds the GIL for long, which would stop the event loop."""
+def to_json(message: Message) -> bytes:
+    """A message as one line of JSON. No step holds the GIL for long, which would stop the loop."""
     text = io.BytesIO()
-    for piece in _pieces(json_format.MessageToDict(message, preserving_proto_field_name=True)):
-        text.write(piece.encode())
+    _write(message, text.write)
     return text.getvalue()
 
 
-def _pieces(value: object) -> Iterator[str]:
-    """Empties the lists, since freeing a long one at once takes long too."""
-    if isinstance(value, list) and value:
-        for index, item in enumerate(value):
-            yield "," if index else "["
-            yield from _pieces(item)
-            value[index] = None
-        yield "]"
-    elif isinstance(value, dict) and not {dict, list}.isdisjoint(map(type, value.values())):
-        for index, (name, item) in enumerate(value.items()):
-            yield f"{',' if index else '{'}{compact(name)}:"
-            yield from _pieces(item)
-        yield "}"
-    else:
-        yield compact(value)
+def _write(message: Message, write: Callable[[bytes], object]) -> None:
+    """`json_format` takes three times as long, and builds the whole answer as dicts first."""
+    before = b"{"
+    for field, value in message.ListFields():
+        name, is_list, encode = _form_of(field)
+        if encode and not is_list:
+            write(before + name + encode(value))
+        elif not is_list:
+            write(before + name)
+            _write(value, write)
+        else:
+            before += name + b"["
+            for item in value:
+                write(before)
+                before = b","
+                if encode:
+                    write(encode(item))
+                else:
+                    _write(item, write)
+            write(b"]")
+        before = b","
+    write(b"}" if before == b"," else b"{}")
 
+
+@cache
+def _form_of(field: FieldDescriptor) -> tuple[bytes, bool, Callable[[Any], bytes] | None]:
+    """Its name with the colon, whether it is repeated, and its encoder unless it has messages."""
+    encode = None if field.message_type else _ENCODERS.get(field.type, _plain)
+    if field.enum_type:
+        names = {each.number: each.name for each in field.enum_type.values}
+        encode = lambda number: _plain(names.get(number, number))  # noqa: E731
+    return f'"{field.name}":'.encode(), field.is_repeated, encode
+
+
+def _plain(value: object) -> bytes:
+    return compact(value).encode()
+
+
+_ENCODERS: dict[int, Callable[[Any], bytes]] = {
+    FieldDescriptor.TYPE_BYTES: lambda data: b'"%b"' % binascii.b2a_base64(data, newline=False),
+    FieldDescriptor.TYPE_INT64: b'"%d"'.__mod__,
+    FieldDescriptor.TYPE_UINT64: b'"%d"'.__mod__,
+}
 
 compact = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 

@@ -1,16 +1,20 @@
 """JSON to messages and back: what etcd's gateway accepts, refuses and sends."""
 
 import json
+from random import Random
+from types import SimpleNamespace
 
 import pytest
+from google.protobuf import json_format, message_factory
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kvshim.base.errors import TooManyOps
-from kvshim.pb.etcd import rpc_pb2
+from kvshim.pb.etcd import election_pb2, lock_pb2, rpc_pb2
 from kvshim.serving.gateway import mapping
-from kvshim.serving.gateway.mapping import parse, refuse_long_txn, to_json, to_long_json
+from kvshim.serving.gateway.mapping import parse, refuse_long_txn, to_json
 from kvshim.serving.gateway.values import NotJson, ValueReader
+from tests.support.requests import fill
 
 RANGE = rpc_pb2.RangeRequest
 
@@ -66,13 +70,13 @@ def test_parse_checks_base64_in_nested_messages():
 
 def test_json_has_64_bit_numbers_as_text_and_no_defaults():
     message = rpc_pb2.LeaseTimeToLiveResponse(ID=2**62, grantedTTL=5, keys=[b"\xff\xfe"])
-    assert to_json(message) == '{"ID":"4611686018427387904","grantedTTL":"5","keys":["//4="]}'
+    assert to_json(message) == b'{"ID":"4611686018427387904","grantedTTL":"5","keys":["//4="]}'
 
 
 @given(st.binary(), st.binary(), st.integers(-(2**63), 2**63 - 1))
 def test_json_of_a_message_parses_to_the_same_message(key, value, lease):
     put = rpc_pb2.PutRequest(key=key, value=value, lease=lease, prev_kv=True)
-    assert parse(rpc_pb2.PutRequest, to_json(put).encode()) == put
+    assert parse(rpc_pb2.PutRequest, to_json(put)) == put
 
 
 @pytest.mark.long
@@ -118,11 +122,28 @@ def test_brackets_in_strings_are_not_operations(text):
         refuse_long_txn(data, 0)
 
 
-def test_a_long_answer_is_the_same_json_and_is_encoded_in_short_steps(monkeypatch):
+SERVICES = [
+    service
+    for module in (rpc_pb2, lock_pb2, election_pb2)
+    for service in module.DESCRIPTOR.services_by_name.values()
+]
+
+
+@pytest.mark.parametrize(
+    "method", [each for service in SERVICES for each in service.methods], ids=lambda each: each.name
+)
+def test_every_answer_is_written_as_protobufs_own_library_does(method, seed):
+    kind, random = message_factory.GetMessageClass(method.output_type), Random(seed)
+    for answer in (kind(), *(fill(random, kind()) for _ in range(20))):
+        expected = json_format.MessageToDict(answer, preserving_proto_field_name=True)
+        assert to_json(answer).decode() == mapping.compact(expected)
+
+
+def test_a_long_answer_is_written_in_short_steps(monkeypatch):
     kvs = [{"key": b"%d" % n, "value": bytes(n), "version": n} for n in range(100)]
-    ranges = [{"response_range": {"header": {}, "kvs": kvs, "more": True}}, {}]
-    answer = rpc_pb2.TxnResponse(succeeded=True, responses=ranges)
-    expected, compact, steps = to_json(answer).encode(), mapping.compact, [""]
-    monkeypatch.setattr(mapping, "compact", lambda value: steps.append(compact(value)) or steps[-1])
-    assert to_long_json(answer) == expected
-    assert 0 < max(map(len, steps)) < 200
+    answer = rpc_pb2.TxnResponse(responses=[{"response_range": {"kvs": kvs}}])
+    steps = []
+    text = SimpleNamespace(write=steps.append, getvalue=lambda: b"".join(steps))
+    monkeypatch.setattr(mapping, "io", SimpleNamespace(BytesIO=lambda: text))
+    assert parse(rpc_pb2.TxnResponse, to_json(answer)) == answer
+    assert max(map(len, steps)) < 200
