@@ -147,11 +147,12 @@ class _Message:
             if (field := self._by_name.get(name)) and field.name:
                 if field.message and rest:
                     before, after = (getattr(each, field.attribute) for each in both)
-                    inner.append((field.message, before, after, [tuple(rest)]))
+                    inner.append((field.message, before, after, tuple(rest)))
                 for each in both:
                     each.ClearField(field.attribute)
         return both[0].SerializeToString() == both[1].SerializeToString() and all(
-            message.are_equal_except(*parts) for message, *parts in inner
+            message.are_equal_except(before, after, [path])
+            for message, before, after, path in inner
         )
 
     def read(self, data: bytes, path: Path) -> Any:  # noqa: ANN401 - JSON
