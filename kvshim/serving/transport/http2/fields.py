@@ -6,7 +6,7 @@ perhaps a new timeout. That takes a quarter of the library's time. Encoded block
 and literals alone, so they depend on no table of the client's and are made once.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -47,7 +47,7 @@ class FieldDecoder:
         self._list_bytes_max = list_bytes_max
         self._decoder = Decoder(max_header_list_size=list_bytes_max)
         self._table = self._decoder.header_table
-        self._dynamic = self._table.dynamic_entries
+        self._dynamic: Sequence[Field] = self._table.dynamic_entries
 
     def decode(self, block: bytes) -> list[Field]:
         """The fields of a block. A malformed one raises Http2ConnectionError: the state is lost."""

@@ -1,7 +1,7 @@
 """Splits received bytes into frames, and encodes the frames that a server sends.
 
-Parsing uses `struct`: a frame costs less than a microsecond, which is most of what makes this
-transport faster than a library of objects. The only state is the bytes of an unfinished frame.
+A frame costs less than a microsecond, which is most of what makes this transport faster than a
+library of objects. The only state is the bytes of an unfinished frame.
 """
 
 from collections.abc import Iterator, Mapping
@@ -27,8 +27,12 @@ HEADER: Final = Struct(">LBL")
 SETTING: Final = Struct(">HL")
 WORD: Final = Struct(">L")
 TWO_WORDS: Final = Struct(">LL")
+WORD_BYTES: Final = 4
 
-_unpack_header: Final = HEADER.unpack_from
+
+def word_at(data: bytes, at: int) -> int:
+    """A big-endian number of 32 bits. Compiled, this takes a fraction of `struct`'s time."""
+    return data[at] << 24 | data[at + 1] << 16 | data[at + 2] << 8 | data[at + 3]
 
 
 class Frame:
@@ -67,8 +71,8 @@ class Http2FrameReader:
         data, position = self._data, self._position
         begin, end = position + FRAME_HEADER_BYTES, len(data)
         if begin <= end:
-            header: tuple[int, int, int] = _unpack_header(data, position)
-            length_and_kind, flags, stream_id = header
+            length_and_kind, flags = word_at(data, position), data[position + 4]
+            stream_id = word_at(data, position + 5)
             length = length_and_kind >> 8
             if length > self._frame_bytes_max:
                 raise Http2ConnectionError(ErrorCode.FRAME_SIZE_ERROR, "frame too large")
@@ -131,10 +135,9 @@ def parse_settings(payload: bytes) -> Iterator[tuple[int, int]]:
 
 def parse_word(payload: bytes, what: str) -> int:
     """The only number of a RST_STREAM or WINDOW_UPDATE frame."""
-    if len(payload) != WORD.size:
+    if len(payload) != WORD_BYTES:
         raise Http2ConnectionError(ErrorCode.FRAME_SIZE_ERROR, f"invalid {what} length")
-    value: int = WORD.unpack(payload)[0]
-    return value
+    return word_at(payload, 0)
 
 
 def unpad(payload: bytes) -> bytes:
@@ -163,6 +166,5 @@ def header_fragment(flags: int, stream_id: int, payload: bytes) -> bytes:
 
 def check_dependency(stream_id: int, priority: bytes) -> None:
     """Refuse a stream that depends on itself (RFC 7540, 5.3.1); other priorities have no effect."""
-    depends_on: int = WORD.unpack_from(priority)[0] & STREAM_ID_MASK
-    if depends_on == stream_id:
+    if word_at(priority, 0) & STREAM_ID_MASK == stream_id:
         raise Http2ConnectionError(ErrorCode.PROTOCOL_ERROR, "a stream depends on itself")

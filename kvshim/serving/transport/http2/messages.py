@@ -8,6 +8,7 @@ from struct import Struct
 from typing import Final
 
 from kvshim.base.errors import MalformedMessage, MessageTooLarge, UnknownEncoding
+from kvshim.serving.transport.http2.frames import word_at
 
 PREFIX: Final = Struct(">BL")
 PREFIX_BYTES: Final = 5
@@ -44,7 +45,7 @@ class MessageReader:
     def read(self, data: bytes) -> list[bytes]:
         """The messages that `data` completes; RequestError if one is refused."""
         if not self._prefix and len(data) >= PREFIX_BYTES:
-            flag, length = data[0], data[1] << 24 | data[2] << 16 | data[3] << 8 | data[4]
+            flag, length = data[0], word_at(data, 1)
             if length == len(data) - PREFIX_BYTES:
                 self._check(flag, length)
                 body = data[PREFIX_BYTES:]

@@ -140,10 +140,14 @@ def check_trailers(stream_id: int, fields: Sequence[Field]) -> None:
 
 def parse_timeout(value: bytes) -> float:
     """Seconds; ValueError unless it is up to eight digits and a unit."""
-    digits = value[:-1]
-    if len(digits) > TIMEOUT_DIGITS_MAX or not digits.isdigit() or value[-1] not in TIMEOUT_UNITS:
+    digits = len(value) - 1
+    number = at = 0
+    while at < min(digits, TIMEOUT_DIGITS_MAX) and 0x30 <= value[at] <= 0x39:
+        number = 10 * number + value[at] - 0x30
+        at += 1
+    if not 0 < at == digits or (unit := TIMEOUT_UNITS.get(value[at])) is None:
         raise ValueError(f"malformed grpc-timeout: {value!r}")
-    return int(digits) * TIMEOUT_UNITS[value[-1]]
+    return number * unit
 
 
 def _malformed(stream_id: int, why: str) -> Http2StreamError:
