@@ -265,8 +265,9 @@ class RaftEngine:
         self.mailbox.wait(seconds)
         with self._core_lock:
             try:
-                self.stalls.begin(time.monotonic())
-                self._work()
+                woke_at = time.monotonic()
+                self.stalls.begin(woke_at)
+                self._work(woke_at)
                 self.stalls.end(time.monotonic())
                 self._schedule_timer()
             except Exception:
@@ -274,10 +275,10 @@ class RaftEngine:
                 self.stalls.end(time.monotonic())  # or it would count as a slow write
                 raise
 
-    def _work(self) -> None:
+    def _work(self, woke_at: float) -> None:
         member = self.member
         self._note_applied()
-        self._slow_leader.judge(time.monotonic())
+        self._slow_leader.judge(woke_at)
         commands = self.mailbox.take()
         now = time.monotonic()
         if (ended := self._slow_leader.outcome(now)) is not None:

@@ -512,7 +512,8 @@ class RaftLog:
         core = self._engine.member.core
         before, now = self._status, core.log_status(ready.leader)
         self._status = now
-        self._alone = core.confirmed and now.membership.voters == {self._member_id}
+        voters = now.membership.voters
+        self._alone = core.confirmed and len(voters) == 1 and self._member_id in voters
         if before.leader_id != now.leader_id or before.term != now.term:
             if before.leads and core.gave_way:
                 self._hooks.on_gave_way()

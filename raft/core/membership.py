@@ -108,14 +108,15 @@ def switch_to(r: Replica, membership: Membership) -> None:
     if r.id not in membership.voters:
         _step_down(r)
         return
-    known, r.progress = r.progress, {}
+    tracked = {}
     for member in membership.members:
-        progress = known.get(member)
+        progress = r.progress.get(member)
         if progress is None:
             progress = r.new_progress()
             # A new member counts as active until the next check, so that it gets a snapshot.
             progress.recent_active = True
-        r.progress[member] = progress
+        tracked[member] = progress
+    r.track(tracked)
     if r.transferee != NOBODY and r.transferee not in membership.voters:
         r.transferee = NOBODY
         r.transfer_asked = False

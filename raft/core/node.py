@@ -255,16 +255,9 @@ class Node:
 
     def has_ready(self) -> bool:
         """Does `ready` have anything for the caller to do?"""
-        r, out = self._replica, self._replica.out
-        return bool(
-            out.messages
-            or out.after_persist
-            or out.reads
-            or out.reads_lost
-            or out.refused
-            or out.conflicts
-            or out.rollback
-            or out.snapshot_orders
+        r = self._replica
+        return (
+            r.out.has_content
             or r.flush_due
             or r.fork is not self._last_fork
             or r.differs_from(self._last_hard_state)
@@ -297,7 +290,9 @@ class Node:
                 if entry.kind is EntryKind.CONF_CHANGE:
                     r.handed_changes.append((entry.index, entry.data))
             self._handed_bytes.append((committed[-1].index, size))
-        out, r.out = r.out, ReadyBuilder()
+        out = r.out
+        if out.has_content:
+            r.out = ReadyBuilder()
         if saves_commit := self._saves_commit():
             out.messages, out.after_persist = [], out.messages + out.after_persist
         self._last_role, self._last_leader = r.role, r.leader

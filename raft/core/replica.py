@@ -65,6 +65,8 @@ _STEPS: Final = {
     Role.LEADER: {Role.FOLLOWER},
 }
 
+_new: Final = tuple.__new__
+
 
 @dataclass(slots=True)
 class Reads:
@@ -141,6 +143,20 @@ class ReadyBuilder:
         self.conflicts: list[str] = []
         self.rollback = ""
 
+    @property
+    def has_content(self) -> bool:
+        """Has anything been collected?"""
+        return bool(
+            self.messages
+            or self.after_persist
+            or self.snapshot_orders
+            or self.reads
+            or self.reads_lost
+            or self.refused
+            or self.conflicts
+            or self.rollback
+        )
+
 
 @dataclass(slots=True)
 class Replica:
@@ -160,7 +176,9 @@ class Replica:
     leader: MemberId = NOBODY
     votes: dict[MemberId, bool] = field(default_factory=dict)
     progress: dict[MemberId, Progress] = field(default_factory=dict)
-    """On a leader: all members, in order."""
+    """On a leader: all members, in order. Only `track` changes it."""
+    followers: list[tuple[MemberId, Progress]] = field(default_factory=list)
+    """The same without this member."""
     reads: Reads = field(default_factory=Reads)
     out: ReadyBuilder = field(default_factory=ReadyBuilder)
     election_elapsed: int = 0
@@ -223,7 +241,7 @@ class Replica:
     def hard_state(self) -> HardState:
         """The hard state that should be on disk."""
         # Each commit makes one, and mypyc does not compile a named tuple's own constructor.
-        return tuple.__new__(HardState, (self.term, self.vote, self.log.commit))
+        return _new(HardState, (self.term, self.vote, self.log.commit))
 
     def differs_from(self, on_disk: HardState) -> bool:
         """Does the hard state on disk differ from the current one?"""
@@ -293,10 +311,10 @@ class Replica:
             return False
         return len(self.membership.voters) == 2 and self.leaving in self.membership.voters
 
-    @property
-    def followers(self) -> list[tuple[MemberId, Progress]]:
-        """On a leader: all members except itself, in order."""
-        return [(member, known) for member, known in self.progress.items() if member != self.id]
+    def track(self, progress: dict[MemberId, Progress]) -> None:
+        """Set the members whose progress this one tracks: all of them on a leader, else none."""
+        self.progress = progress
+        self.followers = [pair for pair in progress.items() if pair[0] != self.id]
 
     def send(self, message: Message) -> None:
         """Send a message with the next Ready, before the write."""
@@ -340,8 +358,7 @@ class Replica:
         self._become(Role.LEADER)
         self._reset_term_state(self.id)
         self.refusal, self.fork, self.inquiry = "", None, None
-        for member in self.membership.members:
-            self.progress[member] = self.new_progress()
+        self.track({member: self.new_progress() for member in self.membership.members})
         self.forwards_seen, self.forwards_term, self.has_led = {}, self.term, True
         own = self.progress[self.id]
         own.become_replicate()
@@ -381,7 +398,7 @@ class Replica:
             self.elections = 0
             self.gave_way = False
         self.votes = {}
-        self.progress = {}
+        self.track({})
         self.transferee = NOBODY
         self.transfer_asked = False
         self.campaign_ticks = 0
