@@ -20,9 +20,9 @@ from raft.paths import exists
 from raft.storage import format as form
 from raft.storage.entry_file import EntryFile
 
-STATEMENTS_CACHED: Final = 512
-"""apsw's maximum. Its cache is a ring: each use of a statement moves it on, over one that was used
-long ago. A ring much longer than the number of statements keeps the rare ones too.
+STATEMENTS_CACHED: Final = 256
+"""apsw's cache is a ring: each use of a statement searches it, and moves the statement on, over
+one that was used long ago. A shorter ring loses the rare statements, and a longer one slows all.
 """
 
 _BUSY_MS_MAX: Final = 5_000

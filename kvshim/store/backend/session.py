@@ -60,13 +60,18 @@ class Session:
 
     __slots__ = ("_cursor", "_db", "_reopen")
 
-    def __init__(self, db: apsw.Connection, reopen: Callable[[], Session] | None = None) -> None:
+    def __init__(
+        self,
+        db: apsw.Connection,
+        reopen: Callable[[], Session] | None = None,
+        cursor: apsw.Cursor | None = None,
+    ) -> None:
         """`reopen` is for a file that `open_reader` must not open."""
         self._db = db
         self._reopen = reopen
         # Statements that run to their end share a cursor: creating one costs as much as a small
         # statement.
-        self._cursor = db.cursor()
+        self._cursor: apsw.Cursor = db.cursor() if cursor is None else cursor
 
     @property
     def db(self) -> apsw.Connection:

@@ -281,17 +281,12 @@ class Insert:
         return self._texts[rows]
 
 
-_LIVE_COLUMNS: Final = "kv (key, create_id, id, version, lease, size)"
+# All stored columns, in the order of `schema.CREATE_TABLES`. apsw hashes the text at each use.
+INSERT_LIVE: Final = Insert("INSERT OR FAIL INTO kv", 6)
 
-INSERT_LIVE: Final = Insert(f"INSERT OR FAIL INTO {_LIVE_COLUMNS}", 6)
+REPLACE_LIVE: Final = Insert("REPLACE INTO kv", 6)
 
-REPLACE_LIVE: Final = Insert(f"REPLACE INTO {_LIVE_COLUMNS}", 6)
-
-INSERT_VERSIONS: Final = Insert(
-    """INSERT OR FAIL INTO history
-    (id, create_id, version, lease, deleted, crc, key, head, tail, value)""",
-    10,
-)
+INSERT_VERSIONS: Final = Insert("INSERT OR FAIL INTO history", 10)
 
 INSERT_DELETIONS: Final = Insert(
     """INSERT OR FAIL INTO history

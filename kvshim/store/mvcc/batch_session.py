@@ -37,7 +37,7 @@ class BatchSession(Session):
     __slots__ = ("_bytes", "_changed", "_ended", "_known", "_versions", "_writer", "may_withhold")
 
     def __init__(self, session: RedoSession, may_withhold: Callable[[DamagedRow], bool]) -> None:
-        super().__init__(session.db)
+        super().__init__(session.db, cursor=session._cursor)
         self._writer = session
         self.may_withhold = may_withhold
         """See `ApplyHooks.may_withhold`."""
@@ -121,8 +121,9 @@ class BatchSession(Session):
             return
         changed, versions, ended = self._changed.values(), self._versions, self._ended
         self._changed, self._versions, self._ended = {}, [], []
-        for part in _parts(ended[:: sql.INSERT_ENDED.columns], 1):
-            self._writer.run(sql.delete_live(len(part)), part)
+        if ended:
+            for part in _parts(ended[:: sql.INSERT_ENDED.columns], 1):
+                self._writer.run(sql.delete_live(len(part)), part)
         created: list[object] = []
         replaced: list[object] = []
         for row in changed:
@@ -170,8 +171,11 @@ class BatchSession(Session):
             self.write()
 
     def _insert(self, statement: sql.Insert, values: list[object]) -> None:
-        for part in _parts(values, statement.columns):
-            self._writer.run(statement.of(len(part) // statement.columns), part)
+        if len(values) == statement.columns:  # a lone write
+            self._writer.run(statement.of(1), tuple(values))
+        elif values:
+            for part in _parts(values, statement.columns):
+                self._writer.run(statement.of(len(part) // statement.columns), part)
 
 
 def _parts(values: list[Any], columns: int) -> list[Row]:

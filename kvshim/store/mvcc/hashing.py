@@ -18,12 +18,10 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
-from google_crc32c import extend
-
 from kvshim.base.errors import CorruptStore, FutureRevision, RevisionCompacted
 from kvshim.base.types import Revision
 from kvshim.store.backend.version_ids import SUB_BITS, SUB_MAX, last_id
-from kvshim.store.mvcc.encoding import encode_tombstone, unframe
+from kvshim.store.mvcc.encoding import encode_tombstone, extend, unframe
 from kvshim.store.mvcc.records import KeyValueHash
 from kvshim.store.mvcc.view import ReadView
 
@@ -230,4 +228,4 @@ def hash_small_tables(view: ReadView, start: int = 0) -> int:
     if auth is not None:
         pieces += [b"auth", struct.pack(">?q", auth.enabled, auth.revision)]
         pieces += [*auth.users, *auth.roles]
-    return int(extend(start, b"".join(pieces)))
+    return extend(start, b"".join(pieces))

@@ -166,8 +166,8 @@ def _list_keys(view: ReadView, keys: KeyRange, limit: int) -> RangeResult | None
     found = view.key_pairs(keys, rows_wanted(limit))
     if found is None:
         return None
-    pairs, last_key = found
-    count = returned = len(pairs)
+    pairs, returned, last_key = found
+    count = returned
     if returned == rows_wanted(limit):
         count = remaining(view, keys, view.revision)
         if view.counts is not None and count > returned:

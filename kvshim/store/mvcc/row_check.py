@@ -8,8 +8,6 @@ docs/design/repair.md has the reasons.
 
 from typing import Final
 
-from google_crc32c import value as checksum_of
-
 from kvshim.base.errors import CorruptStore, DamagedRow
 from kvshim.store.backend.session import Row
 from kvshim.store.backend.statements import (
@@ -25,7 +23,7 @@ from kvshim.store.backend.statements import (
     VERSION,
 )
 from kvshim.store.backend.version_ids import revision_of
-from kvshim.store.mvcc.encoding import checksum, encode_around, encode_deletion
+from kvshim.store.mvcc.encoding import checksum, checksum_of, encode_around, encode_deletion
 
 WITHHELD: Final = bytes(bytearray(b"withheld"))
 """Stands for a damaged value within apply. Compare it by identity."""
@@ -128,8 +126,7 @@ def sum_of_checksums(pairs: bytes) -> int | None:
             if _may_have_lease(pairs, end):
                 total += _checksum_with_lease(pairs, start, fields, end)
             else:
-                crc: int = checksum_of(pairs[start:end])
-                total += crc
+                total += checksum_of(pairs[start:end])
             start = end
     except IndexError:
         return None

@@ -7,6 +7,7 @@ verifies the rows that it returns, and raises `DamagedRow`.
 
 import json
 from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
 from typing import Any, Final, NamedTuple
 
 from kvshim.base.errors import (
@@ -36,7 +37,7 @@ from kvshim.store.backend.value_prefetch import ValuePrefetch
 from kvshim.store.backend.version_ids import first_id, last_id, revision_of, sub_of
 from kvshim.store.mvcc import auth_switch
 from kvshim.store.mvcc.count_cache import CountCache
-from kvshim.store.mvcc.encoding import encode_key
+from kvshim.store.mvcc.encoding import key_pieces
 from kvshim.store.mvcc.events import PastEvent
 from kvshim.store.mvcc.lost_value import LostValue
 from kvshim.store.mvcc.records import AuthRecords, KeyValueHash, LeaseRecord
@@ -344,21 +345,26 @@ class ReadView:
         versions.reverse()
         return versions
 
-    def key_pairs(self, keys: KeyRange, limit: int) -> tuple[list[bytes], bytes] | None:
-        """The first `limit` present keys as framed pairs without value and lease, and the last key.
+    def key_pairs(self, keys: KeyRange, limit: int) -> tuple[list[bytes], int, bytes] | None:
+        """The first `limit` present keys: framed pairs without value and lease, number, last key.
 
         None if a row is damaged: `versions_without_values` names it.
         """
-        rows = self._session.all(*sql.LIVE_KEYS.bind(keys, None, limit))
-        rows.reverse()
-        pairs, last_key = [], b""
-        while rows:  # frees each row at once: there may be a million
-            create_id, version_id, version, key = rows.pop()
-            if key is None:
-                return None
-            last_key = key
-            pairs.append(encode_key(key, revision_of(create_id), revision_of(version_id), version))
-        return pairs, last_key
+        chunks: list[bytes] = []
+        pieces: list[bytes] = []
+        count, last_key = 0, b""
+        with closing(self._session.iterate(*sql.LIVE_KEYS.bind(keys, None, limit))) as rows:
+            for row in rows:
+                key: bytes | None = row[3]
+                if key is None:
+                    return None
+                pieces.extend(key_pieces(key, revision_of(row[0]), revision_of(row[1]), row[2], 0))
+                count, last_key = count + 1, key
+                if count % SELECT_ROWS == 0:
+                    chunks.append(b"".join(pieces))
+                    pieces = []
+        chunks.append(b"".join(pieces))
+        return chunks, count, last_key
 
     def pair_of(self, version: KeyValue) -> bytes:
         """The framed pair of a version that this view has returned."""

@@ -282,9 +282,8 @@ class Hub:
     ) -> list[tuple[Group[Watcher], EventBatch]]:
         """The events of each watched range, with its watchers."""
         found: dict[int, tuple[Group[Watcher], list[WatchedEvent]]] = {}
-        groups_of = self._synced.groups
         for event in events:
-            for group in groups_of(event.key):
+            for group in self._synced.groups(event.key):
                 if (share := found.get(id(group))) is None:
                     found[id(group)] = group, [event]
                 else:

@@ -1,7 +1,7 @@
 """The wire form of numbers is protobuf's."""
 
 from kvshim.pb.etcd import rpc_pb2
-from kvshim.store.mvcc.encoding import encode_key, varint
+from kvshim.store.mvcc.encoding import encode_pair, varint
 
 
 def test_varints_of_every_length_are_protobufs():
@@ -13,7 +13,8 @@ def test_varints_of_every_length_are_protobufs():
 
 def test_key_without_a_value_is_protobufs_at_every_length():
     for length in (*range(1, 140), 20_000):
-        for number in (1, 200, 1 << 38):
+        for number in (1, 126, 200, 1 << 38, (1 << 63) - 3, -9):
             fields = {"create_revision": number, "mod_revision": number + 1, "version": number + 2}
             response = rpc_pb2.RangeResponse(kvs=[{"key": b"k" * length, **fields}])
-            assert encode_key(b"k" * length, **fields) == response.SerializeToString()
+            pair = encode_pair(b"k" * length, **fields, value=b"", lease=0)
+            assert pair == response.SerializeToString()
