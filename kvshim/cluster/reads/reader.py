@@ -125,8 +125,9 @@ class Reader:
 
         Raises like `linearizable`.
         """
-        await self._wait_linearizable(_never, lambda _: True)
-        self._refuse_if_log_moved()
+        if not self.is_linearizable():
+            await self._wait_linearizable(_never, lambda _: True)
+            self._refuse_if_log_moved()
 
     def _refuse_if_log_moved(self) -> None:
         """Refuse the read if another log has replaced this one.
