@@ -3,6 +3,7 @@
 Runs on the main thread without an event loop. `run_node` owns everything after that.
 """
 
+import gc
 import os
 import sys
 from collections.abc import Mapping, Sequence
@@ -111,6 +112,9 @@ def _start(
     with collector_paused("kvshim.node.run"):
         from kvshim.cli.compiled import is_compiled
         from kvshim.node.run import run_node  # may load grpc, which reads the environment at import
+
+        gc.unfreeze()
+        gc.collect()  # each dataclass leaves a class behind, and the node can use that memory
     if not is_compiled():  # not a warning: it is the right build for development and tests
         log.logger.info(
             LogEvent.NOT_COMPILED,
