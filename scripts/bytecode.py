@@ -14,6 +14,8 @@ from typing import Final
 UNCHECKED: Final = b"\1\0\0\0"
 """The flags of bytecode that is used without a look at its source (PEP 552)."""
 
+_Documented = ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef
+
 
 def write(tree: Path, folders: Iterable[Path], edit: Callable[[ast.Module], None]) -> None:
     """Compile the folders' modules. Python corrects their paths when it loads them."""
@@ -29,17 +31,22 @@ def write(tree: Path, folders: Iterable[Path], edit: Callable[[ast.Module], None
         cached.write_bytes(header + marshal.dumps(code))
 
 
-def unchanged(_: ast.Module) -> None:
-    """For libraries, which may read their annotations and docstrings."""
+def undocumented(module: ast.Module) -> None:
+    """Drop docstrings, as `-OO` does. For libraries, which may read their annotations."""
+    for node in ast.walk(module):
+        if isinstance(node, _Documented):
+            _drop_docstring(node)
 
 
 def lean(module: ast.Module) -> None:
-    """Drop annotations outside classes, and functions' docstrings: no code of ours reads them.
+    """Drop annotations outside classes, and most docstrings: no code of ours reads them.
 
     Python keeps a function's annotations as a second function, so they take 3 MiB of a node.
-    A decorated function keeps its docstring, since click shows it as help.
+    What is decorated keeps its docstring: click shows it as help, and `dataclass` would make one.
     """
     for node in ast.walk(module):
+        if isinstance(node, _Documented) and not getattr(node, "decorator_list", None):
+            _drop_docstring(node)
         match node:
             case ast.Module():
                 node.body = list(map(_without_annotation, node.body))
@@ -47,8 +54,15 @@ def lean(module: ast.Module) -> None:
                 node.annotation = None
             case ast.FunctionDef() | ast.AsyncFunctionDef():
                 node.returns, node.type_params = None, _used_in_body(node)
-                if ast.get_docstring(node) is not None and not node.decorator_list:
-                    node.body[0] = ast.copy_location(ast.Pass(), node.body[0])
+
+
+def _drop_docstring(node: _Documented) -> None:
+    if ast.get_docstring(node, clean=False) is None:
+        return
+    if len(node.body) == 1:
+        node.body[0] = ast.copy_location(ast.Pass(), node.body[0])
+    else:
+        del node.body[0]  # a `pass` must not precede an import from `__future__`
 
 
 def _without_annotation(statement: ast.stmt) -> ast.stmt:

@@ -34,6 +34,10 @@ RUNS_ONCE = re.compile(
 )
 """The definitions of the functions that import a module. They are optimised for size."""
 
+OWN_NAMES = re.compile(r"^extern .*(?=^#endif)", re.MULTILINE | re.DOTALL)
+HIDDEN = r"#pragma GCC visibility push(hidden)\n\g<0>#pragma GCC visibility pop\n"
+"""The compiler then knows that these are in the same library, and reads them without a table."""
+
 
 def main(python: str, suffix: str, folder: str, *modules: str) -> None:
     # mypyc reads the suffix when it is imported, and writes it into each module's `__file__`.
@@ -50,6 +54,8 @@ def main(python: str, suffix: str, folder: str, *modules: str) -> None:
     shutil.copytree(build.include_dir(), Path(folder, "runtime"), copy_function=shutil.copyfile)
     with Path(folder, "runtime/CPy.h").open("a") as header:
         header.write(RARE_CODE)
+    (names,) = Path(folder).glob("__native_internal_*.h")
+    names.write_text(OWN_NAMES.sub(HIDDEN, names.read_text()))
     for file in map(Path, generated):
         file.write_bytes(RUNS_ONCE.sub("CPy_ONCE ", file.read_bytes().decode()).encode())
     runtime = [*RUNTIME_C_FILES, *(each.path for each in optional if each.path.endswith(".c"))]

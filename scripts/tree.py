@@ -68,7 +68,7 @@ def build_runtime(architecture: str, tree: Path) -> None:
     install(architecture, tree, "--require-hashes", "-r", ROOT / "requirements/kvshim.txt")
     for name in CA_BUNDLES:
         (tree / PACKAGES / name).unlink()
-    bytecode.write(tree, [tree / LIBRARY], bytecode.unchanged)
+    bytecode.write(tree, [tree / LIBRARY], bytecode.undocumented)
 
 
 def needed_libraries(programs: Iterable[Path], folder: Path) -> set[str]:

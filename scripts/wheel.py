@@ -33,6 +33,7 @@ ABI: Final = PYTHON.replace(".", "")
 
 FLAGS: Final = (
     *("-fPIC", "-DNDEBUG", "-fwrapv", "-fstack-protector-strong"),  # as Debian builds extensions
+    "-fno-plt",  # calls of Python's functions then take no detour
     "-Werror=implicit-function-declaration",
 )
 

@@ -222,6 +222,24 @@ def test_lean_bytecode_keeps_what_runs():
     assert "__annotate__" not in names
 
 
+def test_libraries_lose_only_their_docstrings():
+    module = ast.parse(
+        "'Dropped.'\n"
+        "from __future__ import annotations\n"
+        "class Empty: 'Dropped.'\n"
+        "def half(number: int):\n"
+        "    'Dropped.'\n"
+        "    assert number % 2 == 0\n"
+    )
+    bytecode.undocumented(module)
+    exec(compile(module, "library", "exec"), names := {"__doc__": None})
+    half = names["half"]
+    assert (names["__doc__"], names["Empty"].__doc__, half.__doc__) == (None, None, None)
+    assert half.__annotations__ == {"number": "int"}
+    with pytest.raises(AssertionError):
+        half(1)
+
+
 def test_each_architecture_locks_the_python_of_the_project():
     for architecture in conda.PLATFORMS:
         pattern = rf"(?m)^{architecture} [\w-]+/python-{PYTHON}\.\S+ [0-9a-f]{{64}}$"
