@@ -58,7 +58,7 @@ def storage_error(error: apsw.Error | UnicodeDecodeError) -> StorageError:
 class Session:
     """Statements on one connection. Raises `StorageError` for every failure of SQLite."""
 
-    __slots__ = ("_cursor", "_db", "_reopen")
+    __slots__ = ("_db", "_reopen", "cursor")
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class Session:
         self._reopen = reopen
         # Statements that run to their end share a cursor: creating one costs as much as a small
         # statement.
-        self._cursor: apsw.Cursor = db.cursor() if cursor is None else cursor
+        self.cursor: apsw.Cursor = db.cursor() if cursor is None else cursor
 
     @property
     def db(self) -> apsw.Connection:
@@ -81,7 +81,7 @@ class Session:
     def run(self, sql: str, parameters: Row = ()) -> None:
         """Run a statement for its effect."""
         try:
-            for _ in self._cursor.execute(sql, parameters):
+            for _ in self.cursor.execute(sql, parameters):
                 pass
         except apsw.Error as error:
             raise storage_error(error) from error
@@ -89,7 +89,7 @@ class Session:
     def many(self, sql: str, rows: Iterable[Row]) -> None:
         """Run a statement once for each row of parameters."""
         try:
-            for _ in self._cursor.executemany(sql, rows):
+            for _ in self.cursor.executemany(sql, rows):
                 pass
         except apsw.Error as error:
             raise storage_error(error) from error
@@ -97,7 +97,7 @@ class Session:
     def one(self, sql: str, parameters: Row = ()) -> Row | None:
         """The row of a statement that finds at most one, or None."""
         try:
-            rows: list[Row] = self._cursor.execute(sql, parameters).fetchall()
+            rows: list[Row] = self.cursor.execute(sql, parameters).fetchall()
         except (apsw.Error, UnicodeDecodeError) as error:
             raise storage_error(error) from error
         return rows[0] if rows else None
@@ -105,7 +105,7 @@ class Session:
     def all(self, sql: str, parameters: Row = ()) -> list[Row]:
         """All rows."""
         try:
-            rows: list[Row] = self._cursor.execute(sql, parameters).fetchall()
+            rows: list[Row] = self.cursor.execute(sql, parameters).fetchall()
         except (apsw.Error, UnicodeDecodeError) as error:
             raise storage_error(error) from error
         return rows

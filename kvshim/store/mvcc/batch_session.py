@@ -37,7 +37,7 @@ class BatchSession(Session):
     __slots__ = ("_bytes", "_changed", "_ended", "_known", "_versions", "_writer", "may_withhold")
 
     def __init__(self, session: RedoSession, may_withhold: Callable[[DamagedRow], bool]) -> None:
-        super().__init__(session.db, cursor=session._cursor)
+        super().__init__(session.db, cursor=session.cursor)
         self._writer = session
         self.may_withhold = may_withhold
         """See `ApplyHooks.may_withhold`."""
