@@ -15,7 +15,7 @@ ip link add eth0 type veth peer name "$name" netns "$bridge"
 nsenter --net="$bridge" ip link set "$name" master bridge up
 ip -batch "$folder/network"
 
-mount -o loop "$folder/disk" "$folder/root"
+mount -o loop,noinit_itable "$folder/disk" "$folder/root"
 cd "$folder/root"
 cp -r "$folder/etc" .
 echo "$name" >/proc/sys/kernel/hostname

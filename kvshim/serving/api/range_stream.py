@@ -1,8 +1,9 @@
 """etcdserverpb.KV/RangeStream: a range in chunks bounded by bytes, all read at one revision.
 
-Only the last chunk has the header, `more` and `count`. Each chunk is a short read of its own at the
-revision of the first, so a slow client holds no snapshot open. A later compaction beyond that
-revision ends the stream with its error, as in etcd (`server/etcdserver/v3_server.go`).
+A few small keys are one chunk. Only the last chunk has the header, `more` and `count`. Each chunk
+is a short read of its own at the revision of the first, so a slow client holds no snapshot open. A
+later compaction beyond that revision ends the stream with its error, as in etcd
+(`server/etcdserver/v3_server.go`).
 """
 
 from collections.abc import AsyncIterator
@@ -15,7 +16,7 @@ from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.api import validate
 from kvshim.serving.api.header import Headers
 from kvshim.store.mvcc.encoding import encode_pair, frame
-from kvshim.store.mvcc.ranges import RangeResult, execute_range, rows_wanted
+from kvshim.store.mvcc.ranges import RangeResult, execute_if_few, execute_range, rows_wanted
 from kvshim.store.mvcc.view import Chunk, RangeSize, ReadView
 
 FIRST_CHUNK_ROWS = 10
@@ -48,10 +49,15 @@ class RangeStreamService:
         validate.check_range_stream(request)
         if request.must_wait:
             await self._reader.linearizable()
-        if request.count_only or request.sort_target != request.KEY:
+        # A read on a thread would commit, which an API server's checks would cause all the time.
+        await self._reader.wait_for_next_iteration()
+        keys = KeyRange.of(request.key, request.range_end)
+        result = self._reader.try_on_loop(lambda view: execute_if_few(view, request, keys))
+        if result is None and (request.count_only or request.sort_target != request.KEY):
             # A count is one chunk. So is a result that a target without an order sorts: etcd sorts
             # each chunk by itself, which is only right for a single chunk.
             result = await self._reader.read(lambda view: execute_range(view, request))
+        if result is not None:
             result.more = result.more and not request.count_only
             yield frame(_RESPONSE_TAG, result.encode(self._headers.encode(result.revision)))
             return

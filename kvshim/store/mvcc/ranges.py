@@ -88,9 +88,12 @@ def execute_short_range(view: ReadView, request: Range) -> RangeResult | None:
     keys = KeyRange.of(request.key, request.range_end)
     if keys.is_single:
         return execute_range(view, request)
-    if request.revision > 0:
-        return None
-    at = view.revision
+    return None if request.revision > 0 else execute_if_few(view, request, keys)
+
+
+def execute_if_few(view: ReadView, request: Range, keys: KeyRange) -> RangeResult | None:
+    """`execute_range` if its `keys` are few and small, else None."""
+    at = view.readable(request.revision)
     size, rows, last_key, _ = view.extent(keys, at, SHORT_RANGE_KEYS + 1)
     if rows > SHORT_RANGE_KEYS or size > SHORT_RANGE_BYTES:
         return None

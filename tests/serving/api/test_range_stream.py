@@ -70,10 +70,11 @@ def assert_only_the_last_chunk_says_more_than_keys(chunks):
     ],
     ids=str,
 )
-def test_range_stream_chunks_merge_into_the_range_response(etcd, letters, options):
-    chunks = stream(etcd, letters, **options)
-    assert merged(chunks) == etcd.list_prefix(letters, **options)
-    assert_only_the_last_chunk_says_more_than_keys(chunks)
+def test_range_stream_chunks_merge_into_the_range_response(etcd, letters, heavy, options):
+    for prefix in (letters, heavy):
+        chunks = stream(etcd, prefix, **options)
+        assert merged(chunks) == etcd.list_prefix(prefix, **options)
+        assert_only_the_last_chunk_says_more_than_keys(chunks)
 
 
 def test_range_stream_chunks_are_bounded_in_bytes(etcd, heavy):
@@ -93,11 +94,13 @@ def test_range_stream_count_is_the_total(etcd, heavy):
     assert_only_the_last_chunk_says_more_than_keys(chunks)
 
 
-def test_range_stream_at_past_revision_has_present_header(etcd, prefix):
-    first = etcd.put(prefix, b"old").header.revision
+@pytest.mark.parametrize("old", [b"old", b"old" * LARGE], ids=["short", "long"])
+def test_range_stream_at_past_revision_has_present_header(etcd, prefix, old):
+    prefix += b"%d" % len(old)
+    first = etcd.put(prefix, old).header.revision
     current = etcd.put(prefix, b"new").header.revision
     complete = merged(stream(etcd, prefix, revision=first))
-    assert values(complete) == [b"old"]
+    assert values(complete) == [old]
     assert complete.header.revision == current
 
 

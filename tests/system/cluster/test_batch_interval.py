@@ -66,8 +66,9 @@ def test_leases_cause_no_commit_by_default_and_survive_a_crash(form):
 
     def renew():
         values.append(b"renewal-%05d" % len(values))
-        etcd.put(key, values[-1])
+        renewed = etcd.put(key, values[-1]).header.revision
         etcd.put(b"/registry/masterleases/10.0.0.1", b"", lease=etcd.grant(15).ID)
+        etcd.range_stream(b"/registry/", b"/registry0", revision=renewed)  # a check of its cache
 
     def renews_without_a_commit():
         before = commits(cluster)
