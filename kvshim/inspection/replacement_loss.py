@@ -8,17 +8,16 @@ import heapq
 import shutil
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import groupby
 from pathlib import Path
 from typing import Final
 
-from kvshim.admin.calls import COMMIT, Empty
 from kvshim.base.errors import KvshimError
 from kvshim.base.kubernetes_folders import SEALED_TOKEN_KEY
-from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
+from kvshim.cluster.operator.admin_socket import ask_to_commit
 from kvshim.inspection.kubernetes.keys import DEFAULT_PREFIX, PREFIX_MARKER, Name, parse_key
 from kvshim.inspection.kubernetes.values import Decoder
 from kvshim.inspection.kubernetes.volumes import is_retained
@@ -41,7 +40,6 @@ from raft.storage.log_reader import read_after
 from raft.storage.summary import summarize, term_in
 
 EXAMPLES_MAX: Final = 10
-_CALL_SECONDS_MAX: Final = 5.0
 _CHUNK_BYTES: Final = 4 << 20
 
 
@@ -94,7 +92,8 @@ def replacement_loss(data_dir: Path, new_store: Path) -> ReplacementLoss:
 
 
 def _compare(data_dir: Path, new_store: Path) -> ReplacementLoss:
-    is_up_to_date = _commit_if_following(data_dir)
+    node = ask_to_commit(data_dir)
+    is_up_to_date = node is not None and node.has_leader
     if not exists(data_dir) or (path := store_in(data_dir)) is None:
         raise KvshimError(f"{data_dir} contains no store")
     with ExitStack() as stack:
@@ -131,14 +130,6 @@ def _prefix_in(state: StoreState) -> bytes:
     usual = DEFAULT_PREFIX + PREFIX_MARKER
     markers = [usual] if state.get(usual) else state.keys_ending_in(PREFIX_MARKER)
     return min(markers, key=len, default=usual).removesuffix(PREFIX_MARKER)
-
-
-def _commit_if_following(data_dir: Path) -> bool:
-    """Have a running node commit its store. True if it has a leader, and so applies its log."""
-    with suppress(AdminError):
-        node = AdminClient(data_dir / SOCKET_NAME, _CALL_SECONDS_MAX)
-        return node.call(COMMIT, Empty()).has_leader
-    return False
 
 
 def _doubt_about_cluster(store: PagedReader) -> str:

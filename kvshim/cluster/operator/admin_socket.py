@@ -21,7 +21,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from kvshim.admin.calls import AdminCall
+from kvshim.admin.calls import COMMIT, AdminCall, CommitReply, Empty
 from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError
 from kvshim.base.json_values import JsonObject, from_json, to_json
@@ -116,6 +116,13 @@ class AdminClient:
                 AbstractSocket.derive(directory, directory.stat().st_uid).connect(connection)
                 return
             AbstractSocket.read(directory).connect(connection)
+
+
+def ask_to_commit(data_dir: Path, seconds: float = 5.0) -> CommitReply | None:
+    """Have the node commit its store, before reading that file. None if no node answers."""
+    with suppress(AdminError):
+        return AdminClient(data_dir / SOCKET_NAME, seconds).call(COMMIT, Empty())
+    return None
 
 
 def _no_node_text(directory: Path) -> str:

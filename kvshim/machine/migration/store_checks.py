@@ -10,6 +10,7 @@ from typing import Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.progress import Progress
+from kvshim.cluster.operator.admin_socket import ask_to_commit
 from kvshim.machine.kubernetes.check_line import CheckLine, failed, ok, skipped
 from kvshim.machine.kubernetes.sources import scratch_copy
 from kvshim.machine.kubernetes.steps import Distribution
@@ -47,6 +48,7 @@ def opened_stores(
                 old = stack.enter_context(scratch_copy(source, options))[0]
         except KvshimError as error:
             old = f"The old store cannot be read: {error}"
+        ask_to_commit(data_dir)  # the API servers' Leases
         path, note = store_in(data_dir), read_member(data_dir)
         new = stack.enter_context(closing(PagedReader(path))) if path else None
         yield StoreChecks(

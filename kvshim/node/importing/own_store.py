@@ -7,13 +7,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from kvshim.admin.calls import COMMIT, Empty
 from kvshim.advice.damage_steps import find_newest_data
 from kvshim.advice.node_setup import NodeSetup
 from kvshim.backup.layout.predecessors import predecessors_after
 from kvshim.base.advice import under, with_steps
 from kvshim.base.errors import KvshimError, StorageError
-from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
+from kvshim.cluster.operator.admin_socket import ask_to_commit
 from kvshim.cluster.operator.missing_writes import is_cache, missing_writes
 from kvshim.cluster.operator.newest_data import AFTER_A_PAIR, PARTNER_MAY_BE_AHEAD
 from kvshim.node.importing.importer import Importer
@@ -42,8 +41,7 @@ def commit_running_node(store: Path) -> bool:
 
     Returns True if there is such a node, and it follows a leader.
     """
-    with suppress(AdminError):
-        reply = AdminClient(store.with_name(SOCKET_NAME), _COMMIT_SECONDS_MAX).call(COMMIT, Empty())
+    if reply := ask_to_commit(store.parent, _COMMIT_SECONDS_MAX):
         return reply.has_leader and not reply.is_spare and store == store_in(store.parent)
     return False
 

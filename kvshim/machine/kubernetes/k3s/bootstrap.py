@@ -10,15 +10,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
-from kvshim.admin.calls import COMMIT, Empty
 from kvshim.backup.layout.encryption import Cipher, KeyFileError, Keyring
 from kvshim.base.errors import KvshimError
 from kvshim.base.kubernetes_folders import SEALED_TOKEN_KEY
 from kvshim.base.types import KeyValue
-from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient, AdminError
+from kvshim.cluster.operator.admin_socket import ask_to_commit
 from kvshim.store.backend.paged_reader import PagedReader, store_in
 
-_COMMIT_SECONDS_MAX: Final = 5.0
 _PREFIX: Final = b"/bootstrap/"
 
 
@@ -68,8 +66,7 @@ class K3sBootstrap:
     def of_node(cls, data_dir: Path) -> Self:
         """The node may be stopped. Empty if its store cannot be read."""
         with suppress(KvshimError, OSError):
-            with suppress(AdminError):
-                AdminClient(data_dir / SOCKET_NAME, _COMMIT_SECONDS_MAX).call(COMMIT, Empty())
+            ask_to_commit(data_dir)
             if (path := store_in(data_dir)) is not None:
                 return cls.in_file(path)
         return cls()
