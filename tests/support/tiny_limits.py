@@ -41,6 +41,7 @@ TINY: dict[str, dict[str, int]] = {
     "kvshim.inspection.backup_segments": {"FILES_AT_ONCE": 2},
     "kvshim.inspection.comparison": {"_KEYS_AT_ONCE": 2},
     "kvshim.inspection.replacement_loss": {"_CHUNK_BYTES": 100},
+    "kvshim.inspection.store_source": {"_EDITS_AT_ONCE": 2},
     "kvshim.recovery.offline.recovery": {"_CHUNK_BYTES": 100},
     "kvshim.serving.api.maintenance": {"SNAPSHOT_PIECE_BYTES": 1000},
     "kvshim.serving.api.range_stream": {"FIRST_CHUNK_ROWS": 1, "CHUNK_BYTES": 100},
