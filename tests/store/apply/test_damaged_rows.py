@@ -159,7 +159,11 @@ def test_inspection_refuses_a_damaged_value(member: Member) -> None:
     damage(member, VALUE)
     with closing(PagedReader(member.store.backend.path)) as reader:
         assert reader.value(6 << 24) == b"new"
-        for read, revision in ((reader.value, REVISION), (reader.edit, REVISION), (reader.edit, 6)):
+
+        def edit(version_id: int) -> object:
+            return list(reader.edits([version_id]))
+
+        for read, revision in ((reader.value, REVISION), (edit, REVISION), (edit, 6)):
             with pytest.raises(StorageError, match="'k'"):
                 read(revision << 24)
 

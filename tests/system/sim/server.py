@@ -77,6 +77,9 @@ class Log:
             raise raft.NoLeader("no leader is known")
         self._member.propose(command)
 
+    def read_index_now(self) -> None:
+        """A simulated member always asks its core."""
+
     async def read_index(self) -> raft.Index:
         self._number += 1
         number = self._number
