@@ -10,12 +10,12 @@ from bench import ha_page, page
 from bench.goals import FIGURES, Better
 
 HEADLINES = (  # a figure, its label, its unit, and whether the README has it
-    ("day_gb", "Disk writes a day, at ten writes a second", "GB", True),
+    ("day_gb", "Disk writes a day, at ten writes a second", "GB", False),
     ("day_scratch_gb", "Scratch files, if they reach the disk", "GB", False),
     ("day_cpu_minutes", "CPU time a day, with backups", "min", False),
-    ("day_requests_rss_mib", "Memory (RSS), 30,000 objects, backups on", "MiB", True),
+    ("day_requests_rss_mib", "Memory (RSS), 30,000 objects, backups on", "MiB", False),
     ("day_requests_anonymous_mib", "Unreclaimable memory, with those objects", "MiB", False),
-    ("day_backup_anonymous_mib", "Unreclaimable memory during their full backup", "MiB", True),
+    ("day_backup_anonymous_mib", "Unreclaimable memory during their full backup", "MiB", False),
     ("idle_rss_mib", "Memory (RSS) of an empty node", "MiB", True),
     ("waits_list_ms", "Consistent LIST of ten objects, 15 a second", "ms", True),
     ("waits_apply_seconds", "kubectl apply of 200 new objects", "s", False),
@@ -26,6 +26,13 @@ HEADLINES = (  # a figure, its label, its unit, and whether the README has it
     ("three_gets_per_second", "Reads a second, 3 nodes", "", False),
 )
 
+_K3S_ROWS = ("disk writes, KiB a second", "CPU, % of a core", "anonymous memory, MiB")
+_K3S_STORES = {
+    "kvshim": "on kvshim, with backups",
+    "etcd": "on its etcd",
+    "SQLite": "on its SQLite",
+}
+
 _SERVERS = {
     "kvshim": "kvshim",
     "kvshim-5m": "kvshim, `5m`",
@@ -33,7 +40,6 @@ _SERVERS = {
     "etcd-1s": "etcd, `1s`",
     "etcd-5m": "etcd, `5m`",
 }
-_PROJECTED = ("day_gb", "day_cpu_minutes")
 _BAR_LEFT, _BAR_WIDTH, _ROW_HEIGHT = 300, 340, 42
 _COLOURS = {"kvshim": "#0969da", "etcd": "#afb8c1"}
 
@@ -81,25 +87,22 @@ def summary(headlines: Sequence[Headline]) -> str:
 
 def readme(headlines: Sequence[Headline]) -> str:
     """Format the README's table. A figure of another version than the first says so."""
-    version = headlines[0].version
-    scratch = next(one for one in headlines if one.name == "day_scratch_gb")
-    rows = [
-        [f"[kvshim {version} and etcd 3.7, on 2 cores](docs/performance.md)", *_COLOURS, "runs"]
-    ]
-    for one in headlines:
-        if one.in_readme:
-            label = one.label if one.version == version else f"{one.label} ({one.version})"
-            values = [one.values[who] for who in _COLOURS]
-            if one.name == "day_gb":
-                values = [_with_scratch(one.values[who], scratch.values[who]) for who in _COLOURS]
-            label += " (projected)" * (one.name in _PROJECTED)
-            rows.append([label, *values, one.runs])
+    shown = [one for one in headlines if one.in_readme]
+    version = shown[0].version
+    rows = [[f"[kvshim {version} and etcd 3.7 alone](docs/performance.md)", *_COLOURS, "runs"]]
+    for one in shown:
+        label = one.label if one.version == version else f"{one.label} ({one.version})"
+        rows.append([label, *(one.values[who] for who in _COLOURS), one.runs])
     return _table(rows)
 
 
-def _with_scratch(written: str, scratch: str) -> str:
-    least, more = (float(value.split()[0]) for value in (written, scratch))
-    return f"{least:.1f} to {least + more:.1f} GB" if more else f"{least:.1f} GB"
+def beside_k3s(text: str) -> str:
+    """Format the README's table of an idle K3s, from the page."""
+    header, *rows = page.rows_of(page.sections(text)["idle-k3s"])
+    columns = [0, *map(header.index, _K3S_STORES)]
+    chosen = [[row[column] for column in columns] for row in rows if row[0] in _K3S_ROWS]
+    title = "[a whole idle K3s server](bench/README.md#an-idle-k3s-server)"
+    return page.table([[title, *_K3S_STORES.values()], *chosen])
 
 
 def _table(rows: Sequence[Sequence[str]]) -> str:

@@ -1,7 +1,8 @@
 """`python -m bench.publish RUN.json...`: puts saved runs into the manual, its chart and the README.
 
 A table of bench/README.md is replaced if the runs have all of its measurements, by the medians
-of all their rounds. Any other table stays as it is, with the version that it names.
+of all their rounds. Any other table stays as it is, with the version that it names. To publish a
+measurement that has no table yet, first give it a section with its method.
 """
 
 import json
@@ -22,14 +23,15 @@ Run = dict[str, Any]
 
 
 def with_tables(text: str, runs: Sequence[Run]) -> str:
-    """Return the page with the runs' tables. Raises `ValueError` if a section is missing."""
+    """Return the page with the runs' tables. Raises `ValueError` for a run that has none there."""
     names = list(page.sections(text))
     for run in runs:
         tables = ha_page.manual_tables(run) if "kill" in run else run.get("tables", {})
-        for name, table in tables.items():
-            text = page.replaced(text, name, table)
-        if homeless := _completed(run).difference(*map(str.split, names)):
-            raise ValueError(f"the page has no place for figures of {min(homeless)!r}")
+        for name in tables.keys() & names:
+            text = page.replaced(text, name, tables[name])
+        measured = {*tables, *_completed(run)}
+        if measured and measured.isdisjoint(" ".join(names).split()):
+            raise ValueError(f"the page has no place for figures of {min(measured)!r}")
     completed = set[str]().union(*map(_completed, runs))
     for name in names:
         if completed.issuperset(name.split()):
@@ -42,6 +44,7 @@ def generated(runs: Sequence[Run], root: Path = ROOT) -> dict[Path, str]:
     text = with_tables((root / PAGE).read_text(), runs)
     found = headlines.read(text)
     manual, readme = (root / MANUAL).read_text(), (root / README).read_text()
+    readme = page.replaced(readme, "idle-k3s", headlines.beside_k3s(text))
     return {
         root / PAGE: text,
         root / MANUAL: page.replaced(manual, "headlines", headlines.summary(found)),

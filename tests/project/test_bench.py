@@ -4,6 +4,7 @@ import importlib.util
 import json
 import math
 import os
+import re
 import subprocess
 import sys
 import time
@@ -479,13 +480,17 @@ def test_bench_publish_carries_a_failover_time_to_the_table_the_chart_and_the_re
 
 
 def test_bench_publish_refuses_run_without_a_table():
+    assert "creates a second" in publish.with_tables(page_of("load"), [both()])
     with pytest.raises(ValueError, match="no place for figures of 'lag'"):
-        publish.with_tables(page_of("load"), [both()])
+        publish.with_tables(page_of("front"), [both()])
 
 
-def test_bench_has_a_table_for_every_measurement():
-    names = " ".join(page.sections((publish.ROOT / publish.PAGE).read_text())).split()
-    assert {one.name for one in MEASUREMENTS} <= set(names)
+def test_bench_page_names_every_measurement_and_has_no_empty_table():
+    text = (publish.ROOT / publish.PAGE).read_text()
+    sections = page.sections(text)
+    listed = ",".join(re.findall(r"(?m)^\| `--only ([\w,]+)`", text)).split(",")
+    assert {one.name for one in MEASUREMENTS} <= {*" ".join(sections).split(), *listed}
+    assert [name for name, table in sections.items() if not table] == []
 
 
 def test_bench_measures_program_with_bytecode(tmp_path: Path):
