@@ -27,7 +27,7 @@ def run(name: str, *arguments: str, data: bytes = b"") -> bytes:
 @pytest.fixture
 def key_file(tmp_path: Path) -> Path:
     file = tmp_path / "backup.key"
-    run("age-keygen", "-o", str(file))
+    run("age-keygen", "-pq=false", "-o", str(file))
     return file
 
 

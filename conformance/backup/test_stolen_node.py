@@ -22,7 +22,7 @@ def age_keygen():
     if program := shutil.which("age-keygen"):
         return program
     build(TARGETS["age-keygen"])
-    return str(binary("age-keygen"))
+    return f"{binary('age-keygen')} -pq=false"
 
 
 def run_block(fleet, node, key, block):

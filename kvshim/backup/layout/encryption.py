@@ -32,6 +32,7 @@ _FILE_SECONDS_MAX: Final = 10.0
 _PASSPHRASE_BYTES: Final = 64 << 10
 """Existing backups are encrypted with a passphrase that ends this far into its file."""
 _QUOTES: Final = ('""', "''", "\u201c\u201d", "\u201e\u201c", "\u2018\u2019", "\u201a\u2018")
+_POST_QUANTUM_PREFIX: Final = "AGE-SECRET-KEY-PQ-1"
 _HUMAN_PART: Final = "age-secret-key-"
 _ALPHABET: Final = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 _KEY_CHARACTERS: Final = 58
@@ -250,13 +251,16 @@ def _doubts(lines: dict[int, str]) -> Iterator[Doubt]:
     """Where the file may not mean what its author thinks. Names lines only by their numbers."""
     keys = [number for number, line in lines.items() if line.upper().startswith(KEY_PREFIX)]
     others = {number: line for number, line in lines.items() if number not in keys}
-    if not keys and (doubt := doubt_about(others)):
-        advice = (
-            "to change that, put a key from age-keygen at the top, and keep the other lines while"
-            " backups need them"
+    advice = "at the top, and keep the other lines while backups need them"
+    if lines[first := min(lines)].upper().startswith(_POST_QUANTUM_PREFIX):
+        yield Doubt(
+            f"line {first} is a post-quantum key, which kvshim takes for a passphrase: put a key"
+            f" from `age-keygen -pq=false` {advice}"
         )
-        yield replace(doubt, text=f"{doubt.text}: {advice}")
-    if keys and others and min(others) < keys[0]:
+    elif not keys and (doubt := doubt_about(others)):
+        text = f"{doubt.text}: to change that, put a key from age-keygen {advice}"
+        yield replace(doubt, text=text)
+    elif keys and others and min(others) < keys[0]:
         yield Doubt(
             f"the key in line {keys[0]} encrypts, and line {min(others)} does not: move the key to"
             " the top, and keep a copy of it"

@@ -243,3 +243,14 @@ def test_commands_warn_of_an_ambiguous_key_file(command, tmp_path, capsys):
     (tmp_path / "backups" / f"{1:016x}").mkdir(parents=True)
     main([*command.split(), str(tmp_path / "backups"), f"--key-file={file}"])
     assert says(capsys.readouterr().err, wording("backup_key.joined", line=1, last=2))
+
+
+@pytest.mark.parametrize("older", ["", KEY], ids=["alone", "above an older key"])
+def test_post_quantum_key_is_named_until_a_classic_one_is_above_it(tmp_path, older):
+    file, post_quantum = tmp_path / "key", "AGE-SECRET-KEY-PQ-1" + "Q" * 58
+    file.write_text(f"# created: today\n{post_quantum}\n{older}\n")
+    (warning,) = read_keyring(file).warnings
+    assert says(warning, wording("backup_key.post_quantum", line=2))
+    file.write_text(f"{KEY}\n{file.read_text()}")
+    keys = read_keyring(file)
+    assert (keys.secrets, keys.warnings) == ((KEY, post_quantum), ())
