@@ -18,7 +18,7 @@ HEAD = """\
 starts a node with [these flags](configuration.md).
 
 Long work shows a bar at a terminal. A command that has shown nothing for two seconds prints
-`Still working` on stderr.
+`Still working` on stderr, except `status --check`.
 """
 SHARED_HEAD = """\
 ## Shared options

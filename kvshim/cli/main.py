@@ -10,6 +10,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import nullcontext
 from importlib import import_module
 from pathlib import Path
 from typing import Final, NoReturn, cast
@@ -19,7 +20,7 @@ from kvshim.base.errors import STOPPED_CODE, KvshimError
 from kvshim.base.lazy import collector_paused
 from kvshim.cli.output import say
 from kvshim.cli.signal_exit import exit_now, exit_on_hangup, exit_on_signals
-from kvshim.cli.waiting import never_silent
+from kvshim.cli.waiting import can_draw, never_silent
 
 _DISK_FULL: Final = (
     "no space is left on the disk, so the command did not finish: free up space, and run it again"
@@ -173,7 +174,9 @@ def _dispatch(arguments: Sequence[str], *, is_program: bool) -> int:
     if is_program and command in commands.GROUPS[commands.INSPECT]:
         os.nice(_INSPECTING_NICE)
         exit_on_hangup(STOPPED_CODE)  # a temporary copy of a store must not be left behind
-    with never_silent():
+    # A monitor reads the first line of a check, often with stderr.
+    is_monitored = first == "status" and "--check" in arguments and not can_draw()
+    with nullcontext() if is_monitored else never_silent():
         return _load(commands.COMMANDS[first].module)(arguments[1:])
 
 

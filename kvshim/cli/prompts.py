@@ -2,8 +2,10 @@
 
 import getpass
 import os
+import select
 import sys
 from collections.abc import Collection
+from contextlib import suppress
 from typing import Final
 
 from kvshim.base.errors import CommandUsageError, KvshimError
@@ -30,6 +32,12 @@ def typed(prompt: str, *, is_secret: bool = False) -> str:
     """What the user types. Raises `EOFError` for Ctrl-D."""
     with showing():
         return (getpass.getpass if is_secret else input)(prompt)
+
+
+def await_input() -> None:
+    """Wait for the first bytes on stdin. The program that sends them may be asking the user."""
+    with showing(), suppress(OSError):  # the read reports it
+        select.select([sys.stdin], [], [])
 
 
 def name_and_password(user: str | None) -> tuple[str | None, str]:

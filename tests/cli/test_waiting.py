@@ -1,5 +1,6 @@
 """A command that works for long says so."""
 
+import os
 import sys
 import time
 from io import StringIO
@@ -8,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvshim.base.errors import KvshimError
+from kvshim.cli import prompts
 from kvshim.cli.commands import subcommands
 from kvshim.cli.main import main
 from kvshim.cli.output import say
@@ -78,6 +80,34 @@ def test_waiting_for_the_user_is_no_silence(listen, monkeypatch, wait):
     with never_silent():
         wait("text")
     assert set(lines) == {""}
+
+
+@pytest.mark.parametrize(
+    "command", [["sql"], ["import", "-"], ["join", "127.0.0.1:1"]], ids=" ".join
+)
+def test_waiting_for_a_pipe_is_no_silence(listen, monkeypatch, tmp_path, command):
+    """The program before it, such as ssh, may be asking for a password."""
+    said, meanwhile = listen(), []
+    reading, writing = os.pipe()
+
+    def select(*arguments, real=prompts.select.select):
+        before = said()
+        time.sleep(0.1)
+        meanwhile.append(said().removeprefix(before))
+        os.close(writing)
+        return real(*arguments)
+
+    monkeypatch.setattr(prompts, "select", SimpleNamespace(select=select))
+    with open(reading) as pipe:
+        monkeypatch.setattr(sys, "stdin", pipe)
+        assert main([*command, "--data-dir", str(tmp_path / "data")]) != 0
+    assert meanwhile == [""]
+
+
+def test_a_monitors_check_prints_no_progress(listen, monkeypatch):
+    said = listen()
+    monkeypatch.setattr("kvshim.cli.cluster.status.run", lambda _: time.sleep(0.1) or 5)
+    assert (main(["status", "--check"]), said()) == (5, "")
 
 
 @pytest.mark.parametrize("command", subcommands().values(), ids=lambda command: command.name)

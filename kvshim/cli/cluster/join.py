@@ -17,7 +17,7 @@ from kvshim.base.text import shell
 from kvshim.cli.become_node import become_node
 from kvshim.cli.commands import Option, Syntax
 from kvshim.cli.output import outliving_reader, say
-from kvshim.cli.prompts import typed
+from kvshim.cli.prompts import await_input, typed
 from kvshim.cli.terminal import TERMINAL
 from kvshim.cluster.joining.joiner import (
     url_of,
@@ -152,6 +152,7 @@ def _token_text(options: JoinOptions) -> str:
     elif sys.stdin.isatty():
         text = _read_token(_ask_for_token)
     else:
+        await_input()
         text = _read_token(lambda: sys.stdin.readline(_TOKEN_CHARACTERS_MAX))
     return _token_in(text)
 

@@ -22,7 +22,7 @@ from kvshim.cli.data.damaged_source import naming_the_way_out
 from kvshim.cli.data.import_url import is_url, url_argument, url_from_file, url_from_variable
 from kvshim.cli.output import outliving_reader, say
 from kvshim.cli.progress import progress_bar
-from kvshim.cli.prompts import PASSWORD_VARIABLE, name_and_password
+from kvshim.cli.prompts import PASSWORD_VARIABLE, await_input, name_and_password
 from kvshim.config.datastore_url import SCHEMES
 from kvshim.inspection.scratch import scratch_dir
 from kvshim.machine.backups.backup_access import destination_above, holds_backups
@@ -299,6 +299,7 @@ def stdin_as_file() -> Iterator[Path]:
         raise CommandUsageError(
             "standard input is not a file: add < FILE, and run kubectl exec with -i instead of -it"
         )
+    await_input()
     with scratch_dir() as folder:
         copy = folder / "stdin"
         with (

@@ -19,6 +19,7 @@ from kvshim.cli.inspecting.source_options import (
     source_options,
 )
 from kvshim.cli.output import say, say_json
+from kvshim.cli.prompts import await_input
 from kvshim.inspection.kubernetes.values import Secrets
 from kvshim.inspection.periods import When
 from kvshim.inspection.query import QueryResult, query
@@ -98,6 +99,7 @@ def _read_query() -> str:
         raise CommandUsageError(
             'missing QUERY: try kvshim sql "SELECT resource, count(*) FROM objects GROUP BY 1"'
         )
+    await_input()
     text = sys.stdin.buffer.read(_QUERY_BYTES_MAX + 1)
     if len(text) > _QUERY_BYTES_MAX:
         raise CommandUsageError("the query on stdin is longer than 1 MiB: check the input")
