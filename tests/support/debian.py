@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from scripts.targets import NATIVE
+from tests.support.messages import without_progress
 
 QEMU = "qemu-aarch64-static"
 ELF_OF_ARM64 = r"\x7fELF\x02\x01\x01" + r"\x00" * 9 + r"\x02\x00\xb7\x00"
@@ -49,7 +50,7 @@ def succeed(*command: object, **options) -> str:
         **options,
     )
     assert done.returncode == 0, f"{command}:\n{done.stdout[-4000:]}"
-    return done.stdout
+    return without_progress(done.stdout)
 
 
 @dataclass(frozen=True, slots=True)

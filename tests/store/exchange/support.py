@@ -13,6 +13,7 @@ from kvshim.store.bbolt.reader import BboltFile
 from kvshim.store.exchange.buckets import parse_revision_key
 from kvshim.store.exchange.export import Export
 from kvshim.store.mvcc.store import Store
+from tests.support.messages import without_progress
 from tests.support.program import KVSHIM
 from tests.system.crash.support import WITHOUT_ROOT
 
@@ -64,13 +65,15 @@ def export(store: Store, path: Path) -> None:
 
 def run_without_root(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     """Run `kvshim` so that file permissions apply."""
-    return subprocess.run(
+    done = subprocess.run(
         [*WITHOUT_ROOT, KVSHIM, *map(str, arguments)],
         capture_output=True,
         text=True,
         timeout=60,
         check=False,
     )
+    done.stderr = without_progress(done.stderr)
+    return done
 
 
 def versions(path: Path) -> list[Version]:
