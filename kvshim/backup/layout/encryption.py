@@ -251,15 +251,18 @@ def _doubts(lines: dict[int, str]) -> Iterator[Doubt]:
     """Where the file may not mean what its author thinks. Names lines only by their numbers."""
     keys = [number for number, line in lines.items() if line.upper().startswith(KEY_PREFIX)]
     others = {number: line for number, line in lines.items() if number not in keys}
-    advice = "at the top, and keep the other lines while backups need them"
     if lines[first := min(lines)].upper().startswith(_POST_QUANTUM_PREFIX):
         yield Doubt(
             f"line {first} is a post-quantum key, which kvshim takes for a passphrase: put a key"
-            f" from `age-keygen -pq=false` {advice}"
+            " from `age-keygen -pq=false` at the top, and keep the other lines while backups need"
+            " them"
         )
     elif not keys and (doubt := doubt_about(others)):
-        text = f"{doubt.text}: to change that, put a key from age-keygen {advice}"
-        yield replace(doubt, text=text)
+        advice = (
+            "to change that, put a key from age-keygen at the top, and keep the other lines while"
+            " backups need them"
+        )
+        yield replace(doubt, text=f"{doubt.text}: {advice}")
     elif keys and others and min(others) < keys[0]:
         yield Doubt(
             f"the key in line {keys[0]} encrypts, and line {min(others)} does not: move the key to"
