@@ -3,8 +3,8 @@
 The node's clients do not need this, because their reads see the open transaction. Other programs
 that open kv.db see only committed data.
 
-An idle Kubernetes writes only Leases, and a COMMIT writes five pages for each. Nobody reads those
-from the file, and the log has them. So they wait for the next other write, or the next checkpoint.
+An idle Kubernetes writes only Leases, and a COMMIT writes five pages for each. The log has them,
+so they wait for the next other write, the next checkpoint, or a command that asks for a commit.
 """
 
 import asyncio

@@ -49,6 +49,15 @@ class RangeStreamService:
         validate.check_range_stream(request)
         if request.must_wait:
             await self._reader.linearizable()
+        if (result := await self._only_chunk(request)) is not None:
+            result.more = result.more and not request.count_only
+            yield frame(_RESPONSE_TAG, result.encode(self._headers.encode(result.revision)))
+            return
+        async for chunk in self._chunks(request):
+            yield chunk
+
+    async def _only_chunk(self, request: Range) -> RangeResult | None:
+        """The whole result, unless it takes several chunks."""
         # A read on a thread would commit, which an API server's checks would cause all the time.
         await self._reader.wait_for_next_iteration()
         keys = KeyRange.of(request.key, request.range_end)
@@ -56,13 +65,8 @@ class RangeStreamService:
         if result is None and (request.count_only or request.sort_target != request.KEY):
             # A count is one chunk. So is a result that a target without an order sorts: etcd sorts
             # each chunk by itself, which is only right for a single chunk.
-            result = await self._reader.read(lambda view: execute_range(view, request))
-        if result is not None:
-            result.more = result.more and not request.count_only
-            yield frame(_RESPONSE_TAG, result.encode(self._headers.encode(result.revision)))
-            return
-        async for chunk in self._chunks(request):
-            yield chunk
+            return await self._reader.read(lambda view: execute_range(view, request))
+        return result
 
     async def _chunks(self, request: Range) -> AsyncIterator[bytes]:
         stream = await self._reader.read(lambda view: ChunkReader(view, request))

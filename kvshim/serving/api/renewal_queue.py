@@ -11,7 +11,7 @@ from typing import Final, cast
 from kvshim.base.rpc import BidiCall
 from kvshim.base.types import LeaseID
 from kvshim.pb.etcd import rpc_pb2
-from kvshim.store.mvcc.encoding import varint
+from kvshim.store.mvcc.encoding import frame, varint
 from kvshim.store.mvcc.ranges import HEADER_TAG
 
 RENEWALS_WAITING_MAX: Final = 4_096
@@ -23,7 +23,7 @@ _TTL_TAG: Final = b"\x18"
 
 def renewal_response(header: bytes, lease: LeaseID, ttl: int) -> bytes:
     """An encoded LeaseKeepAliveResponse; `header` is an encoded ResponseHeader."""
-    response = HEADER_TAG + varint(len(header)) + header
+    response = frame(HEADER_TAG, header)
     if lease:
         response += _ID_TAG + varint(lease)
     return response + _TTL_TAG + varint(ttl) if ttl else response
