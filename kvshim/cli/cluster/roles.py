@@ -24,7 +24,7 @@ from kvshim.machine.facts.local_node import node_at
     "--tie-breaker",
     type=click.Choice(["backups", "none"]),
     help="Experimental: let the backup destination decide which of two voters continues when the "
-    "other fails. Once it has been on, the cluster cannot go back to kvshim 0.3.0.",
+    "other fails.",
 )
 @data_dir_option
 def run(voters: int | None, standbys: int | None, tie_breaker: str | None, data_dir: Path) -> None:
