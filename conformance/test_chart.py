@@ -20,7 +20,7 @@ from conformance.chart.rendering import (
 )
 from kvshim import __version__
 from kvshim.advice.pod import ChartPod
-from kvshim.config import load
+from kvshim.config.loading import load
 from tests.support.datastore import REPOSITORY
 
 pytestmark = [

@@ -15,10 +15,11 @@ from pathlib import Path
 import pytest
 
 from conformance.build import TARGETS, binary, build
-from kvshim.config import ConfigError, load
+from kvshim.config.errors import ConfigError
 from kvshim.config.feature_gates import DEFAULTS
 from kvshim.config.flag import Flag, Kind
 from kvshim.config.flag_tables import BY_NAME, ETCD_FLAGS
+from kvshim.config.loading import load
 from kvshim.config.retired_flags import RETIRED
 from kvshim.config.values import parse_bool, parse_duration, parse_int
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvshim.cluster.operator import local_nodes
-from kvshim.config import TransportKind
+from kvshim.config.model import TransportKind
 from kvshim.machine.facts import unfinished
 from tests.support.datastore import Kind
 from tests.support.interrupts import interrupts_reach_children

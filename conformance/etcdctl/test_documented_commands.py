@@ -11,7 +11,7 @@ import pytest
 from conformance.etcdctl.allowed_differences import normalise
 from conformance.etcdctl.pair import WAIT_SECONDS_MAX, DifferenceError, watcher_count
 from kvshim.cli.banner import commands_to_try
-from kvshim.config import LoadedConfig, load
+from kvshim.config.loading import LoadedConfig, load
 from tests.support.datastore import ETCDCTL, REPOSITORY, Datastore, Kind
 from tests.support.waiting import wait_until
 

@@ -14,7 +14,7 @@ import pytest
 
 from conformance.snapshots.in_place import restore_into, served
 from kvshim.base.errors import KvshimError
-from kvshim.config import load
+from kvshim.config.loading import load
 from kvshim.node.etcd_restore import convert_at_start
 from kvshim.node.importing.earlier_data import read_earlier
 from kvshim.node.importing.in_place import InPlaceRequest, convert_by_command

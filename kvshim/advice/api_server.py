@@ -6,7 +6,7 @@ from typing import Final
 from kvshim.advice.machine import Machine
 from kvshim.base.advice import Step
 from kvshim.base.text import shell
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 
 
 @dataclass(frozen=True, slots=True)

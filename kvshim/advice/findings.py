@@ -7,10 +7,10 @@ from kvshim.advice.machine import Machine
 from kvshim.advice.runners import Runner
 from kvshim.base.advice import Needs, Step, under
 from kvshim.base.errors import EtcdDataFound, KvshimError, NothingLeft
-from kvshim.config import Config, SetupFor
 from kvshim.config.checks import NameNotListed, NoData
 from kvshim.config.errors import ConfigError
 from kvshim.config.joiner_flags import advertised
+from kvshim.config.model import Config, SetupFor
 from kvshim.config.own_host import own_host
 from kvshim.config.url import parse_urls
 

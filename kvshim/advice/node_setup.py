@@ -11,7 +11,7 @@ from typing import Self
 
 from kvshim.base.errors import StartupError
 from kvshim.base.launch import in_service
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.pki.files import Pki
 from kvshim.store.backend.last_backup import last_backup
 from kvshim.store.backend.member_file import change_member, read_member

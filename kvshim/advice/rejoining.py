@@ -7,7 +7,7 @@ from typing import Final
 from kvshim.advice.machine import Machine
 from kvshim.advice.runners import Runner
 from kvshim.base.advice import Needs, Step, under
-from kvshim.config import Config
+from kvshim.config.model import Config
 
 _PEER_FLAGS: Final = "--peer-cert-file, --peer-auto-tls or an http:// peer URL"
 _REJOIN_BY_KUBEADM: Final = (

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key, l
 
 from kvshim.auth.state import CallerIdentity
 from kvshim.base.errors import InvalidAuthToken, StartupError, VerifyOnly, os_errors_as
-from kvshim.config import SignedTokenConfig
+from kvshim.config.model import SignedTokenConfig
 from raft.paths import read_settings
 
 _Private = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey

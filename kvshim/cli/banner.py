@@ -4,7 +4,8 @@ Pure text, made from the configuration.
 """
 
 from kvshim.base.text import shell
-from kvshim.config import Config, TransportKind, Url
+from kvshim.config.model import Config, TransportKind
+from kvshim.config.url import Url
 
 _ANY_HOSTS = {"0.0.0.0": "127.0.0.1", "::": "::1", "localhost": "127.0.0.1"}
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from kvshim.cli.terminal import TERMINAL
-from kvshim.config import UsageError
+from kvshim.config.errors import UsageError
 from kvshim.machine.services import after_stop, k3s_hooks, service
 
 

@@ -19,21 +19,11 @@ from kvshim.base.lazy import collector_paused
 from kvshim.base.version import KVSHIM_VERSION
 from kvshim.cli.banner import banner
 from kvshim.cli.output import say
-from kvshim.config import (
-    Config,
-    HelpWanted,
-    LoadedConfig,
-    LogFormat,
-    NoticeKind,
-    SettingWarning,
-    TransportKind,
-    VersionWanted,
-    load,
-)
 from kvshim.config.build_notify import build_notify
 from kvshim.config.data_dir import build_data_dir
-from kvshim.config.loading import unchecked_settings
-from kvshim.config.model import NotifyConfig
+from kvshim.config.loading import HelpWanted, LoadedConfig, VersionWanted, load, unchecked_settings
+from kvshim.config.model import Config, LogFormat, NotifyConfig, TransportKind
+from kvshim.config.settings import NoticeKind, SettingWarning
 from kvshim.logs import LogEvent, NodeLog
 from kvshim.node.python_output import python_output_logged
 from kvshim.serving.transport.grpcio_environment import prepare as prepare_grpc

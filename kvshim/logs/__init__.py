@@ -23,7 +23,9 @@ from kvshim.base.child_process import python_replaced
 from kvshim.base.errors import StorageError, os_errors_as
 from kvshim.base.shortage import is_shortage
 from kvshim.base.text import printable, printable_json
-from kvshim.config import ConfigError, LogConfig, LogFormat, Url
+from kvshim.config.errors import ConfigError
+from kvshim.config.model import LogConfig, LogFormat
+from kvshim.config.url import Url
 from kvshim.logs.console import console_line
 from kvshim.logs.output import Descriptor, LogSink, QueuedOutput
 from kvshim.logs.rotation import RotatingFile

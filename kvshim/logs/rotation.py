@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from kvshim.base.files import rename_unsynced
-from kvshim.config import LogRotation
+from kvshim.config.model import LogRotation
 from raft.paths import is_file
 
 _DAY_S = 86_400

@@ -9,7 +9,7 @@ from enum import Enum
 from typing import Final
 
 from kvshim.base.errors import Code
-from kvshim.config import MetricsLevel
+from kvshim.config.model import MetricsLevel
 from kvshim.metrics.families import Registry
 from kvshim.metrics.instruments import APPLY_SECONDS, DISK_SECONDS
 from kvshim.metrics.tally import BucketCounts, Tally, TallyFamily, TallyHistogramFamily

@@ -4,7 +4,7 @@ A node creates one `Metrics` at its start and hands it to the components that co
 `docs/metrics.md` lists every name, and a test keeps both equal.
 """
 
-from kvshim.config import MetricsLevel
+from kvshim.config.model import MetricsLevel
 from kvshim.metrics.calls import CallMetrics
 from kvshim.metrics.exposition import render
 from kvshim.metrics.families import Registry

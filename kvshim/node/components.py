@@ -64,8 +64,8 @@ from kvshim.cluster.upkeep.quota import Quota
 from kvshim.cluster.upkeep.reserve import Reserve
 from kvshim.cluster.upkeep.time_notes import TimeNotes
 from kvshim.cluster.upkeep.times_file import TimesFile
-from kvshim.config import Config, WithoutQuorum
 from kvshim.config.joiner_flags import flags_for_joiner, shared_flags
+from kvshim.config.model import Config, WithoutQuorum
 from kvshim.limits import LimitHits
 from kvshim.logs import Logger
 from kvshim.metrics.registry import Metrics

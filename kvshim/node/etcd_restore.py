@@ -14,8 +14,8 @@ from kvshim.advice.node_setup import NodeSetup
 from kvshim.advice.rejoining import JoinMethod
 from kvshim.base.advice import Step, one_line, under
 from kvshim.base.threads import start_thread
-from kvshim.config import ClusterState, Config
 from kvshim.config.checks import check_initial_cluster
+from kvshim.config.model import ClusterState, Config
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.importing.in_place import convert, examined
 from kvshim.node.importing.in_place_rules import (

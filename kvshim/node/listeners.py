@@ -11,7 +11,8 @@ from kvshim.base.component import first_of
 from kvshim.base.rpc import Method
 from kvshim.base.version import ETCD_VERSION, etcd_cluster_version
 from kvshim.cluster.membership.client_forwarding import ForwardedClients, Forwarding
-from kvshim.config import LogFormat, TransportKind, Url
+from kvshim.config.model import LogFormat, TransportKind
+from kvshim.config.url import Url
 from kvshim.limits import Limit
 from kvshim.logs import LogEvent
 from kvshim.node.client_api import ClientApi

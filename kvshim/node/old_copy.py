@@ -26,7 +26,7 @@ from kvshim.base.text import shell
 from kvshim.cluster.operator.admin_server import AdminServer
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.cluster.upkeep.disk_space import CHECK_SECONDS
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, NodeLog
 from kvshim.node.python_output import python_output_logged
 from kvshim.serving.http.waiting import health_pages

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from kvshim.base.shortage import POSTPONED
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, Logger
 from kvshim.serving.transport.connection_limit import PROBES_MAX
 from kvshim.serving.transport.http2.limits import Http2Limits

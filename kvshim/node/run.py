@@ -39,7 +39,7 @@ from kvshim.base.spawner import start_spawner
 from kvshim.base.threads import start_pool
 from kvshim.cluster.membership.duplicate_member import RunRefused, was_refused
 from kvshim.cluster.membership.removal import refuse_removed
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, Logger, NodeLog
 from kvshim.metrics.runtime import Sampler
 from kvshim.node.components import Components, build

@@ -9,7 +9,7 @@ import signal
 
 from kvshim.advice.detection import own_machine
 from kvshim.base.advice import one_line
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, Logger
 from kvshim.serving.http.waiting import health_pages
 

@@ -3,7 +3,7 @@
 import pytest
 
 from kvshim.advice.api_server import CONTROL_PLANES, stop_api_server
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.machine.kubernetes.distributions import DISTRIBUTIONS
 from tests.support.terminal import paste
 

@@ -9,7 +9,7 @@ from kvshim.advice.pod_steps import continue_from, raise_replicas
 from kvshim.backup.destination.folder import ID_NAME, unmounted
 from kvshim.base.advice import Needs, Step, printed
 from kvshim.cluster.operator.diagnosis import certificate
-from kvshim.config import load
+from kvshim.config.loading import load
 from tests.support.terminal import command_in, paste
 
 

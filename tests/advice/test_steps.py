@@ -16,7 +16,7 @@ from kvshim.advice.next_steps import next_steps
 from kvshim.advice.runners import Runner
 from kvshim.base.advice import Needs, Step, last_error, lines, printed, under
 from kvshim.base.json_values import from_json, to_json
-from kvshim.config import load
+from kvshim.config.loading import load
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.apply.members import members_of
 from kvshim.store.backend.paged_reader import PagedReader

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.serialization import (
 from kvshim.auth.signed_tokens import SignedTokens
 from kvshim.auth.state import CallerIdentity
 from kvshim.base.errors import InvalidAuthToken, StartupError
-from kvshim.config import SignedTokenConfig
+from kvshim.config.model import SignedTokenConfig
 from tests.support.authority import Authority
 from tests.support.messages import says, wording
 

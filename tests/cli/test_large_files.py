@@ -11,7 +11,7 @@ import pytest
 from kvshim.backup.destination.object_clients import LIMITS, Clients
 from kvshim.backup.layout.encryption import new_backup_key, read_keyring
 from kvshim.base.errors import KvshimError
-from kvshim.config import load
+from kvshim.config.loading import load
 from kvshim.config.yaml_text import read_yaml
 from kvshim.inspection.kubernetes.encryption import BadEncryptionConfig, EncryptionConfig
 from kvshim.machine.kubernetes import foreign_settings

@@ -5,7 +5,10 @@ from collections.abc import Mapping, Sequence
 import pytest
 
 from kvshim.advice.findings import with_procedure
-from kvshim.config import Config, ConfigError, LoadedConfig, SettingWarning, load
+from kvshim.config.errors import ConfigError
+from kvshim.config.loading import LoadedConfig, load
+from kvshim.config.model import Config
+from kvshim.config.settings import SettingWarning
 
 
 def loaded(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> LoadedConfig:

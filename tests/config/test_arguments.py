@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvshim.config import HelpWanted, VersionWanted, load
+from kvshim.config.loading import HelpWanted, VersionWanted, load
 from tests.config.helpers import config_of, refusal
 from tests.support.messages import wording
 

@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import ConfigError, SignedTokenConfig, TokenKind
+from kvshim.config.errors import ConfigError
+from kvshim.config.model import SignedTokenConfig, TokenKind
 from tests.config.helpers import loaded
 from tests.support.messages import pattern, wording
 

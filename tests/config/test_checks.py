@@ -5,8 +5,8 @@ import sys
 import pytest
 
 from kvshim.advice.damage_steps import MOUNT_DISK, start_empty
-from kvshim.config import NoticeKind, TlsVersion
-from kvshim.config.model import RetentionFlags
+from kvshim.config.model import RetentionFlags, TlsVersion
+from kvshim.config.settings import NoticeKind
 from tests.config.helpers import config_of, loaded, notices_of, refusal
 from tests.support.messages import says, wording
 

@@ -4,7 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import ClusterState, LogFormat, NoticeKind, build
+from kvshim.config import build
+from kvshim.config.model import ClusterState, LogFormat
+from kvshim.config.settings import NoticeKind
 from tests.config.helpers import loaded, refusal
 from tests.support.messages import says, wording
 

@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import ConfigError, load
+from kvshim.config.errors import ConfigError
+from kvshim.config.loading import load
 from tests.config.helpers import config_of, loaded
 from tests.support.messages import pattern, says, wording
 

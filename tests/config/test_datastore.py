@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from kvshim.cli import install_service
-from kvshim.config import ConfigError
 from kvshim.config.datastore_url import split_schema, with_schema
+from kvshim.config.errors import ConfigError
 from kvshim.machine.facts import service_settings
 from kvshim.machine.services import service
 from pglog.connection_string import parse

@@ -4,16 +4,15 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import (
+from kvshim.config.model import (
     NO_QUOTA,
     AutoCompaction,
     CompactionMode,
     LogFormat,
     LogLevel,
     MetricsLevel,
-    NoticeKind,
-    SettingWarning,
 )
+from kvshim.config.settings import NoticeKind, SettingWarning
 from tests.config.helpers import config_of, loaded, refusal
 from tests.support.messages import says, wording
 

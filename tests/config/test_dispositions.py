@@ -4,11 +4,11 @@ import re
 
 import pytest
 
-from kvshim.config import NoticeKind
 from kvshim.config.feature_gates import DEFAULTS, NOTES
 from kvshim.config.flag import Disposition, Flag, Kind, check_text
 from kvshim.config.flag_tables import BY_NAME, ETCD_FLAGS
 from kvshim.config.retired_flags import RETIRED
+from kvshim.config.settings import NoticeKind
 from tests.config.helpers import config_of, loaded, notices_of, refusal
 from tests.support.messages import pattern, says, wording
 

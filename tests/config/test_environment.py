@@ -6,9 +6,9 @@ import pytest
 
 from kvshim.base.errors import KvshimError
 from kvshim.cli.cluster import certs
-from kvshim.config import NoticeKind, SettingWarning
 from kvshim.config.environment import as_flags
 from kvshim.config.flag_tables import ETCD_FLAGS, env_name
+from kvshim.config.settings import NoticeKind, SettingWarning
 from tests.config.helpers import config_of, loaded, notices_of, refusal
 from tests.support.messages import pattern, says, wording
 

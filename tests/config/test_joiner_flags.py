@@ -2,10 +2,10 @@
 
 import pytest
 
-from kvshim.config import load
 from kvshim.config.flag import Disposition, Passing
 from kvshim.config.flag_tables import BY_NAME
 from kvshim.config.joiner_flags import advertised, flags_for_joiner, machine_flags
+from kvshim.config.loading import load
 from kvshim.config.url import parse_urls
 from tests.config.helpers import config_of
 from tests.config.kubeadm_flags import V1_37

@@ -2,7 +2,8 @@
 
 import pytest
 
-from kvshim.config import LogFormat, LogLevel, LogRotation, NoticeKind
+from kvshim.config.model import LogFormat, LogLevel, LogRotation
+from kvshim.config.settings import NoticeKind
 from tests.config.helpers import config_of, notices_of, refusal
 from tests.support.messages import says, wording
 

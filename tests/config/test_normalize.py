@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import ConfigError, NoticeKind
+from kvshim.config.errors import ConfigError
 from kvshim.config.normalize import resolve_data_dir
+from kvshim.config.settings import NoticeKind
 from kvshim.machine.facts import service_settings
 from tests.config.helpers import config_of, loaded, refusal
 from tests.support.messages import pattern, says, wording

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import ClientTls, Config, LogConfig, LogRotation
 from kvshim.config.flag import Disposition
 from kvshim.config.flag_tables import BY_NAME
+from kvshim.config.model import ClientTls, Config, LogConfig, LogRotation
 
 pytestmark = pytest.mark.ci
 

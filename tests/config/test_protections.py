@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvshim.config import load
+from kvshim.config.loading import load
 from tests.support.messages import says, wording
 
 FILES = "--cert-file=s.crt --key-file=s.key"

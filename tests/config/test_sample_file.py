@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import NoticeKind
+from kvshim.config.settings import NoticeKind
 from tests.config.helpers import loaded
 from tests.support.messages import wording
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import NoticeKind
+from kvshim.config.settings import NoticeKind
 from tests.config.helpers import config_of, loaded, refusal
 from tests.config.spellings import EQUAL_ADDRESSES, SPELLINGS, command_line, naming
 

@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import Config, NoticeKind
+from kvshim.config.model import Config
+from kvshim.config.settings import NoticeKind
 from tests.config.helpers import loaded, refusal
 from tests.support.messages import says, wording
 

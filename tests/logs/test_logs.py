@@ -11,7 +11,9 @@ import pytest
 
 from kvshim.base.errors import StorageError
 from kvshim.base.text import go_duration
-from kvshim.config import ConfigError, LogConfig, LogFormat, LogLevel, LogRotation, Scheme, Url
+from kvshim.config.errors import ConfigError
+from kvshim.config.model import LogConfig, LogFormat, LogLevel, LogRotation
+from kvshim.config.url import Scheme, Url
 from kvshim.logs import LogEvent, NodeLog, open_logger
 from kvshim.logs.rotation import RotatingFile
 from tests.support.messages import pattern, wording

@@ -8,7 +8,7 @@ import re
 from pathlib import Path
 
 from kvshim.base.errors import Code
-from kvshim.config import MetricsLevel
+from kvshim.config.model import MetricsLevel
 from kvshim.metrics.calls import CallKind, MethodMetrics
 from kvshim.metrics.instruments import CallbackFamily
 from kvshim.metrics.registry import Metrics

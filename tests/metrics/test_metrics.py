@@ -9,7 +9,7 @@ import time
 import pytest
 
 from kvshim.base.errors import Code
-from kvshim.config import MetricsLevel
+from kvshim.config.model import MetricsLevel
 from kvshim.metrics.calls import CLIENT_VERSIONS_MAX, CODE_LABELS, CallKind
 from kvshim.metrics.exposition import go_number
 from kvshim.metrics.families import Registry

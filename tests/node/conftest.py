@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import LoadedConfig, load
+from kvshim.config.loading import LoadedConfig, load
 from kvshim.config.model import LogConfig, LogFormat, LogLevel
 from kvshim.logs import open_logger
 from kvshim.node.components import Components, build

@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 
 from kvshim.base.errors import RequestError
 from kvshim.base.rpc import Unary, reader_of
-from kvshim.config import LoadedConfig, load
+from kvshim.config.loading import LoadedConfig, load
 from kvshim.config.model import LogConfig, LogFormat, LogLevel
 from kvshim.logs import open_logger
 from kvshim.node.client_api import ClientApi

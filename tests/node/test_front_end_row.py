@@ -2,7 +2,7 @@
 
 from unittest.mock import Mock
 
-from kvshim.config import load
+from kvshim.config.loading import load
 from kvshim.node.front_ends.members import FrontEndInfo
 from kvshim.node.front_ends.postgres_log import FrontEndNode
 

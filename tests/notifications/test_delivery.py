@@ -14,8 +14,8 @@ import pytest
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.errors import DataLost, MemberRemoved, StartupError, StorageError
 from kvshim.cli.main import main
-from kvshim.config import load
 from kvshim.config.joiner_flags import flags_for_joiner, shared_flags
+from kvshim.config.loading import load
 from kvshim.config.model import NotifyConfig
 from kvshim.node.shutdown import unexpected_stop
 from kvshim.notifications import delivery

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from kvshim.cluster.joining.certificate_expiry import expiries, warnings
-from kvshim.config import load
+from kvshim.config.loading import load
 from kvshim.pki.served import ServedCertificates
 from kvshim.serving.transport.tls.options import CurrentKeyPair, TlsOptions
 from tests.support.authority import DAY, Authority

@@ -15,7 +15,7 @@ from kvshim.admin.calls import AddNodeRequest
 from kvshim.base.errors import RequestTimedOut
 from kvshim.cli.main import main
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined
-from kvshim.config import LoadedConfig, load
+from kvshim.config.loading import LoadedConfig, load
 from kvshim.machine.facts import service_settings, service_state
 from kvshim.machine.join import procedure
 from kvshim.machine.services import service

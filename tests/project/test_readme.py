@@ -5,7 +5,7 @@ import shlex
 from pathlib import Path
 
 from bench import publish
-from kvshim.config import LoadedConfig, load
+from kvshim.config.loading import LoadedConfig, load
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()

@@ -17,7 +17,8 @@ from kvshim.base.errors import DataLost
 from kvshim.base.types import KeyRange, LeaseID
 from kvshim.cli.data.recover import run as recover
 from kvshim.cluster.membership.joined import Joined, Peer
-from kvshim.config import Config, LoadedConfig, LogConfig, load
+from kvshim.config.loading import LoadedConfig, load
+from kvshim.config.model import Config, LogConfig
 from kvshim.logs import Logger, open_logger
 from kvshim.node.startup.forming import Formation, form
 from kvshim.node.startup.initial_members import InitialMembers

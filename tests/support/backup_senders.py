@@ -31,7 +31,7 @@ from kvshim.base.errors import KvshimError, RevisionCompacted
 from kvshim.cluster.membership.integrity_messages import (
     HashReply,
 )
-from kvshim.config import BackupConfig
+from kvshim.config.model import BackupConfig
 from kvshim.store.apply.backup_retention import (
     KEEP_DAILY_MS_DEFAULT,
     KEEP_MS_DEFAULT,

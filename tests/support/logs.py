@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from kvshim.config import LogConfig, LogFormat, LogLevel
+from kvshim.config.model import LogConfig, LogFormat, LogLevel
 from kvshim.logs import LogEvent
 
 QUIET = LogConfig(LogLevel.ERROR, LogFormat.JSON, ("/dev/null",))

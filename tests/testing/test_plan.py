@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import LoadedConfig, load
 from kvshim.config.errors import ConfigError
+from kvshim.config.loading import LoadedConfig, load
 from kvshim.testing.plan import plan
 from tests.support.messages import pattern, wording
 

@@ -18,7 +18,7 @@ from kvshim.backup.destination.opening import open_destination
 from kvshim.backup.layout.encryption import AgeCipher, Cipher, KeyFileError, read_key_file
 from kvshim.backup.sending.host import BackupHost
 from kvshim.base.blocking_calls import BlockingCalls, CallTimeout
-from kvshim.config import BackupConfig
+from kvshim.config.model import BackupConfig
 from kvshim.logs import LogEvent
 
 

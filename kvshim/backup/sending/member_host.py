@@ -35,7 +35,7 @@ from kvshim.cluster.membership.integrity_messages import (
 )
 from kvshim.cluster.membership.member_calls import BACKUP_ASSIGNMENT, BACKUP_HASH
 from kvshim.cluster.membership.peers import Peers
-from kvshim.config import BackupConfig
+from kvshim.config.model import BackupConfig
 from kvshim.logs import LogEvent
 from kvshim.pb.kvshim.command_pb2 import HistoryLostRequest, HistoryLostResponse
 from kvshim.store.apply.backup_retention import ClusterRetention, retention_of

@@ -11,7 +11,7 @@ from kvshim.backup.sending.moments import CLOCK_MS_MAX, Moments
 from kvshim.backup.work.jobs import Job, JobRunner, Uptime
 from kvshim.base.child_process import python_replaced
 from kvshim.base.errors import KvshimError
-from kvshim.config import BackupConfig
+from kvshim.config.model import BackupConfig
 from kvshim.logs import LogEvent
 from raft.interface import LogError
 

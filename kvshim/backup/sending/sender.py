@@ -32,7 +32,7 @@ from kvshim.base.component import first_of
 from kvshim.base.errors import KvshimError
 from kvshim.base.periodic import run_periodically
 from kvshim.base.shortage import outlast_shortage
-from kvshim.config import BackupConfig
+from kvshim.config.model import BackupConfig
 from kvshim.logs import LogEvent
 from kvshim.store.backend.member_file import WaitNote
 

@@ -6,7 +6,7 @@ from kvshim.backup.destination.destinations import DestinationError, redacted_ur
 from kvshim.backup.work.job_reports import Rebuilt
 from kvshim.backup.work.jobs import RebuildJob, run_in_child
 from kvshim.base.errors import KvshimError
-from kvshim.config import BackupConfig
+from kvshim.config.model import BackupConfig
 from kvshim.store.backend.files import remove_database
 
 

@@ -10,8 +10,8 @@ import click
 from kvshim.cli.admin_options import FilePath, run_command
 from kvshim.cli.output import outliving_reader
 from kvshim.cli.terminal import TERMINAL
-from kvshim.config import SetupFor
 from kvshim.config.environment import as_flags
+from kvshim.config.model import SetupFor
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.machine.backups.store_credentials import (
     credentials_among,

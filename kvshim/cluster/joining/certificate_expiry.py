@@ -7,7 +7,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import decode_file, decode_pem
 from kvshim.pki.files import Pki

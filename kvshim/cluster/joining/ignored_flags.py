@@ -9,9 +9,9 @@ from collections.abc import Iterator, Sequence
 from kvshim.base.text import shell
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.peer_addresses import usable
-from kvshim.config import Config
 from kvshim.config.checks import addresses_differ
 from kvshim.config.joiner_flags import peer_tls_flags
+from kvshim.config.model import Config
 from kvshim.config.url import parse_url
 from kvshim.logs import LogEvent
 from kvshim.pb.kvshim.member_pb2 import Member

@@ -34,7 +34,7 @@ from kvshim.cluster.membership.member_calls import (
     ask_address,
 )
 from kvshim.cluster.membership.removal import refuse_removed
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.config.own_host import can_listen_at, is_own_host, own_host
 from kvshim.config.url import ANYWHERE, Url, parse_url
 from kvshim.pb.kvshim.join_pb2 import (

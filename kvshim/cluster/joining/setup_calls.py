@@ -14,12 +14,12 @@ from kvshim.cluster.joining.child_queue import ChildQueue
 from kvshim.cluster.joining.peer_trust import PeerTrust
 from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.setup_messages import SetupReply, SetupRequest
-from kvshim.config import Config, SetupFor
 from kvshim.config.managed_files import (
     FETCHED_FLAGS,
     MANAGED_FILES,
     credentials_for,
 )
+from kvshim.config.model import Config, SetupFor
 from kvshim.config.service_variables import variables_text
 from kvshim.config.settings_version import SettingsVersion
 from kvshim.logs import LogEvent

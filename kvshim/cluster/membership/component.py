@@ -23,8 +23,8 @@ from kvshim.cluster.membership.member_calls import FOLLOW
 from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.membership.roles import RoleNumbersSetting, Roles
 from kvshim.cluster.membership.spare_registry import SpareRegistry
-from kvshim.config import SetupFor
 from kvshim.config.joiner_flags import shared_flags
+from kvshim.config.model import SetupFor
 from kvshim.config.role_numbers import ROLE_NUMBERS_DEFAULT, STANDBYS_MAX, RoleNumbers
 from kvshim.config.url import ANYWHERE, Url, parse_url
 from kvshim.logs import LogEvent

@@ -15,7 +15,7 @@ from kvshim.cluster.proposals.proposer import Proposer
 from kvshim.cluster.proposals.write_gate import WriteGate
 from kvshim.cluster.reads.reader import Reader
 from kvshim.cluster.upkeep.alarms import Alarms
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.limits import LimitHits
 from kvshim.logs import Logger
 from kvshim.pki.served import ServedCertificates

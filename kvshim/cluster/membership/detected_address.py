@@ -10,9 +10,9 @@ from dataclasses import replace
 from ipaddress import ip_address
 from pathlib import Path
 
-from kvshim.config import Config, Url
+from kvshim.config.model import Config
 from kvshim.config.own_host import is_gone, own_host, source_host
-from kvshim.config.url import parse_url
+from kvshim.config.url import Url, parse_url
 from kvshim.store.backend.member_file import change_member, read_member
 from raft.transport.resolver import is_numeric
 from raft.transport.sockets import WILDCARDS

@@ -17,8 +17,8 @@ from urllib.parse import urlsplit
 from kvshim.base.errors import KvshimError, StartupError, StorageError
 from kvshim.cluster.membership.detected_address import DetectedAddress
 from kvshim.cluster.membership.members import MemberRegistry
-from kvshim.config import Config, Url
-from kvshim.config.url import parse_url
+from kvshim.config.model import Config
+from kvshim.config.url import Url, parse_url
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.backend.member_file import change_member, read_member
 from raft.transport import Announcement

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import StartupError, StorageError
-from kvshim.config import Url
 from kvshim.config.own_host import is_gone
+from kvshim.config.url import Url
 from kvshim.store.backend.member_file import change_member, read_member
 from raft.transport.resolver import Resolver, is_name
 

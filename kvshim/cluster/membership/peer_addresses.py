@@ -22,8 +22,8 @@ from kvshim.base.errors import PeerURLExists, RequestError
 from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.cluster.membership.own_address import OwnAddress
 from kvshim.cluster.proposals.leadership import Leadership
-from kvshim.config import Config, Url
-from kvshim.config.url import parse_url
+from kvshim.config.model import Config
+from kvshim.config.url import Url, parse_url
 from kvshim.logs import LogEvent, Logger
 from kvshim.pb.kvshim.member_pb2 import Member
 from raft.interface import LogError, MemberId

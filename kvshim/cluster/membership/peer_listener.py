@@ -14,8 +14,8 @@ from kvshim.cluster.membership.context import MemberContext
 from kvshim.cluster.membership.joined import JOINED_NAME
 from kvshim.cluster.membership.own_address import OwnAddress
 from kvshim.cluster.membership.own_names import OwnNames
-from kvshim.config import Url
 from kvshim.config.own_host import is_gone
+from kvshim.config.url import Url
 from kvshim.logs import LogEvent
 from raft.interface import LogError
 from raft.paths import exists

@@ -24,7 +24,7 @@ from kvshim.cluster.membership.peer_times import PeerTimes
 from kvshim.cluster.membership.reconfiguration import PeerConnections, keeps_majority
 from kvshim.cluster.membership.removal import MemberRemoval
 from kvshim.cluster.membership.spare_registry import SpareRegistry
-from kvshim.config import Url
+from kvshim.config.url import Url
 from kvshim.logs import LogEvent
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest, Member, Members
 from kvshim.store.backend.member_file import read_member

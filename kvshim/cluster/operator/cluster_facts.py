@@ -10,7 +10,7 @@ from kvshim.advice.machine import Machine
 from kvshim.base.text import name_or_id
 from kvshim.cluster.membership.timing import SLOW_WRITE_SECONDS
 from kvshim.cluster.tie_breaker.reports import PairState
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.pb.kvshim.member_pb2 import SlowLeaderReplaced
 from kvshim.store.backend.disk_reserve import DiskUsage
 

@@ -18,7 +18,7 @@ from kvshim.base.kubernetes_folders import LEASE_FOLDERS
 from kvshim.base.periodic import run_periodically
 from kvshim.base.types import KeyRange
 from kvshim.cluster.membership.context import MemberContext
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 
 LOOKS: Final = 20
 """In --kubernetes-down-after. Looks are counted, since a suspended machine's clock may jump."""

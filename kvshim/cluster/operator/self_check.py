@@ -23,8 +23,8 @@ from kvshim.base.child_process import python_replaced
 from kvshim.base.errors import StartupError
 from kvshim.base.text import format_age
 from kvshim.cluster.membership.context import MemberContext, own_name
-from kvshim.config import Config
 from kvshim.config.backup_url import CLOUD_FILES
+from kvshim.config.model import Config
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.files import Pki
 from kvshim.pki.revocations import holds_lists

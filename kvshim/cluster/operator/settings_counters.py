@@ -6,7 +6,7 @@ from kvshim.admin.status import Cause
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Step
 from kvshim.base.text import name_or_id
-from kvshim.config import Config, SetupFor
+from kvshim.config.model import Config, SetupFor
 from kvshim.config.settings_version import VERSION_FILE, SettingsVersion
 from raft.reread import Reread
 

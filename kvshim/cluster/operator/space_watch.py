@@ -24,7 +24,7 @@ from kvshim.cluster.upkeep.compactor import INTERVAL_SECONDS_MAX
 from kvshim.cluster.upkeep.reserve import ReserveState
 from kvshim.cluster.upkeep.reserve_rules import Stage
 from kvshim.cluster.upkeep.usage import LISTED_MAX
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.store.mvcc.store import Store
 
 WAIT_SECONDS_MAX: Final = 4.0

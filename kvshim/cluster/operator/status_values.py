@@ -34,7 +34,7 @@ from kvshim.cluster.operator.member_causes import impairments
 from kvshim.cluster.operator.pair_causes import why_no_leader
 from kvshim.cluster.tie_breaker.reports import PairState
 from kvshim.cluster.upkeep.alarms import alarm_name
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
 

@@ -10,7 +10,7 @@ from kvshim.cluster.upkeep.free_pages import return_free_pages
 from kvshim.cluster.upkeep.quota import Quota
 from kvshim.cluster.upkeep.reserve import Reserve
 from kvshim.cluster.upkeep.time_notes import TimeNotes
-from kvshim.config import CompactionMode, Config
+from kvshim.config.model import CompactionMode, Config
 from kvshim.store.mvcc.store import Store
 
 

@@ -17,7 +17,7 @@ from kvshim.cluster.upkeep.ledger import Ledger, has_default_prefix
 from kvshim.cluster.upkeep.old_history import OldHistory
 from kvshim.cluster.upkeep.reserve_rules import DiskRoom, Level, Stage
 from kvshim.cluster.upkeep.usage import StoreUsage, path_of
-from kvshim.config import Config, QuotaPolicy
+from kvshim.config.model import Config, QuotaPolicy
 from kvshim.logs import LogEvent, Logger
 from kvshim.store.mvcc.store import Store
 from kvshim.store.mvcc.view import ReadView

@@ -19,7 +19,7 @@ from kvshim.cluster.upkeep.counting import WAIT_SECONDS, ReserveContext, Reserve
 from kvshim.cluster.upkeep.disk_space import CHECK_SECONDS, DiskSpace
 from kvshim.cluster.upkeep.reserve_rules import DiskRoom, Level, Stage, Write, reserve_bytes
 from kvshim.cluster.upkeep.usage import ResourceUsage, name_list
-from kvshim.config import QuotaPolicy
+from kvshim.config.model import QuotaPolicy
 from kvshim.logs import LogEvent
 from kvshim.store.apply.commands import Command
 

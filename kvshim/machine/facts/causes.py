@@ -11,7 +11,7 @@ from kvshim.admin.status import Cause, NodeStatus, Severity
 from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.config.service_variables import is_service_data_dir, service_setting
 from kvshim.machine.facts import service_state, unfinished
 from kvshim.machine.facts.replaced_clusters import awaited_clusters, note_in

@@ -5,11 +5,13 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from kvshim.base.errors import KvshimError
-from kvshim.config import Config, LoadedConfig, UsageError, load
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.backup_url import absolute_destination
 from kvshim.config.environment import as_flags
+from kvshim.config.errors import UsageError
 from kvshim.config.flag_tables import BY_NAME, env_name
+from kvshim.config.loading import LoadedConfig, load
+from kvshim.config.model import Config
 from kvshim.config.normalize import CONFIG_FILE_VARIABLE, expand_path, normalize_variable
 from kvshim.config.service_variables import (
     SERVICE_DATA_DIR,

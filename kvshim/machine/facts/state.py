@@ -6,7 +6,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Final, Self
 
-from kvshim.config import ClusterState, Config, SetupFor
+from kvshim.config.model import ClusterState, Config, SetupFor
 from kvshim.config.service_variables import service_data_dir, service_setting
 from kvshim.machine.facts import service_settings, service_state
 from kvshim.machine.facts.replaced_clusters import note_in

@@ -9,9 +9,9 @@ from kvshim.base.cancellation import run_cancellable
 from kvshim.cluster.joining.joiner import is_first_node, is_running_at, url_of
 from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.setup_messages import SetupRequest
-from kvshim.config import Config
 from kvshim.config.backup_url import BackupUrl
 from kvshim.config.managed_files import RETENTION_FLAGS
+from kvshim.config.model import Config
 from kvshim.config.own_host import is_own_host
 from kvshim.config.url import parse_url
 from kvshim.machine.dialog import Dialog

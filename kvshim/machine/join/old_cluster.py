@@ -11,7 +11,7 @@ from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.joining.joiner import JoinFailed, ask_before_replacing, calls_before_joining
 from kvshim.cluster.operator.admin_socket import AdminError
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.machine.dialog import ALMOST_YES, Dialog
 from kvshim.machine.facts.local_node import ask_node
 from kvshim.machine.services import node_units, service

@@ -24,9 +24,10 @@ from kvshim.cluster.joining.joiner import (
 from kvshim.cluster.membership.detected_address import DetectedAddress, flags_name_host
 from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.own_address import PEER_PORT
-from kvshim.config import ClusterState, Config, LoadedConfig, load
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.joiner_flags import advertised
+from kvshim.config.loading import LoadedConfig, load
+from kvshim.config.model import ClusterState, Config
 from kvshim.config.own_host import own_host
 from kvshim.config.url import ANYWHERE, Scheme, Url, parse_urls
 from kvshim.machine.dialog import Dialog, Said

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.config.service_variables import service_data_dir
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.distribution import UsedStore

@@ -8,7 +8,7 @@ from pathlib import Path
 from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.config.own_host import is_own_host
 from kvshim.config.url import parse_url
 from kvshim.pki.client_paths import ClientFiles

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.machine.kubernetes.distribution import DistributionSettings
 from kvshim.machine.kubernetes.k0s.settings import K0sSettings
 from kvshim.machine.kubernetes.k3s.settings import K3sSettings

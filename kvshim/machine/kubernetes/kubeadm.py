@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.text import printable_json, shell
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.machine.kubernetes.distribution import DistributionSettings, ExternalEtcd, key_prefix
 from kvshim.machine.kubernetes.foreign_settings import read_text
 from kvshim.machine.root_shell import as_root

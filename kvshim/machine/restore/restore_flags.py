@@ -14,14 +14,14 @@ from pathlib import Path
 from typing import Final, Self
 
 from kvshim.base.errors import CommandUsageError, KvshimError
-from kvshim.config import ClusterState, Config, LoadedConfig, SetupFor, load
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.backup_url import BackupUrl
 from kvshim.config.environment import as_flags
 from kvshim.config.flag import Passing
 from kvshim.config.flag_tables import names_with
 from kvshim.config.joiner_flags import retention_flags
-from kvshim.config.model import QUOTA_BYTES_DEFAULT
+from kvshim.config.loading import LoadedConfig, load
+from kvshim.config.model import QUOTA_BYTES_DEFAULT, ClusterState, Config, SetupFor
 from kvshim.config.own_host import can_listen_at
 from kvshim.config.url import ANYWHERE, Url, bind_problem, parse_url
 from kvshim.machine.dialog import Dialog

@@ -22,8 +22,8 @@ from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import shell
 from kvshim.cluster.membership.detected_address import flags_name_host
 from kvshim.cluster.membership.joined import Peer
-from kvshim.config import SetupFor
 from kvshim.config.managed_files import KEY_FLAG
+from kvshim.config.model import SetupFor
 from kvshim.config.own_host import is_own_host
 from kvshim.config.service_variables import is_service_backup_dir, service_data_dir, service_setting
 from kvshim.config.url import Url, parse_url

@@ -19,8 +19,7 @@ from kvshim.base.advice import Step, printed
 from kvshim.base.cancellation import run_cancellable
 from kvshim.base.errors import KvshimError
 from kvshim.base.text import shell
-from kvshim.config import Config
-from kvshim.config.model import BackupConfig
+from kvshim.config.model import BackupConfig, Config
 from kvshim.machine.facts.replaced_clusters import awaited_clusters, kept_clusters, note_in
 from kvshim.machine.root_shell import as_root
 from kvshim.store.backend.own_files import BACKUPS_NAME

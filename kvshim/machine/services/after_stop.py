@@ -11,7 +11,7 @@ from typing import Final
 
 from kvshim.base.errors import KvshimError
 from kvshim.base.launch import UNIT
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.config.service_variables import service_data_dir, service_setting
 from kvshim.config.url import parse_url
 from kvshim.machine.facts.service_state import systemctl

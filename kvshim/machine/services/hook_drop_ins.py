@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import KvshimError, os_errors_as
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.machine.facts.service_state import systemctl
 from kvshim.machine.services import systemd
 from raft.paths import is_file

@@ -6,7 +6,7 @@ from typing import Final
 
 from kvshim.base.errors import os_errors_as
 from kvshim.base.text import shell
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.config.service_variables import service_data_dir
 from kvshim.machine.dialog import Dialog, Said
 from kvshim.machine.facts import unfinished

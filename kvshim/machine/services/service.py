@@ -20,12 +20,14 @@ from typing import Final
 from kvshim.admin.calls import STATUS, StatusRequest
 from kvshim.base.text import shell
 from kvshim.cluster.operator.admin_socket import AdminError, NotBegun
-from kvshim.config import ClusterState, LoadedConfig, UsageError, load
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.backup_url import BackupUrl
 from kvshim.config.build_datastore import checked_endpoint
 from kvshim.config.environment import as_flags
+from kvshim.config.errors import UsageError
 from kvshim.config.flag_tables import BY_NAME, env_name
+from kvshim.config.loading import LoadedConfig, load
+from kvshim.config.model import ClusterState
 from kvshim.config.service_variables import (
     SERVICE_BACKUP_DIR,
     SERVICE_DATA_DIR,

@@ -6,9 +6,9 @@ from contextlib import suppress
 
 from kvshim.advice.node_setup import NodeSetup
 from kvshim.base.errors import KvshimError
-from kvshim.config import ClusterState, Config
 from kvshim.config.arguments import parse_arguments
 from kvshim.config.environment import UNENCRYPTED_VARIABLE, given_variables
+from kvshim.config.model import ClusterState, Config
 from kvshim.config.protections import has_unencrypted_bucket
 from kvshim.config.service_variables import service_variables
 from kvshim.machine.facts import service_settings

@@ -12,7 +12,7 @@ from kvshim.base.advice import STEP_PREFIX
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.role_steps import MemberRole
 from kvshim.cluster.operator.admin_socket import AdminError
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.machine.backups.slow_destination import NODE_SECONDS_MAX, waiting_for_node
 from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts.causes import with_host_causes

@@ -13,9 +13,9 @@ from kvshim.base.text import duration_flag
 from kvshim.cluster.membership.own_address import PEER_PORT
 from kvshim.cluster.membership.role_steps import MemberRole
 from kvshim.cluster.operator.admin_socket import AdminError
-from kvshim.config import Config, SetupFor
 from kvshim.config.backup_url import BackupUrl
 from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES, RETENTION_FLAGS
+from kvshim.config.model import Config, SetupFor
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.config.url import parse_url
 from kvshim.config.values import parse_duration

@@ -10,7 +10,7 @@ from typing import Final
 
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.files import rename_durably
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import unfinished
 from kvshim.machine.facts.unit_state import unit_state

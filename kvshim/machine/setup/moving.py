@@ -10,7 +10,7 @@ from pathlib import Path
 from kvshim.base.advice import Step, printed
 from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.base.text import format_size, shell
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.machine.dialog import Dialog, Said
 from kvshim.machine.facts.service_state import systemctl
 from kvshim.machine.facts.state import Host, HostState

@@ -10,10 +10,10 @@ from kvshim.backup.layout.encryption import KeyFileError, keyring_of
 from kvshim.base.advice import Step, printed
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.text import shell
-from kvshim.config import Config
 from kvshim.config.backup_url import BackupUrl
 from kvshim.config.flag_tables import BY_NAME, env_name
 from kvshim.config.managed_files import FETCHED_FLAGS, KEY_FLAG, MANAGED_FILES, credentials_for
+from kvshim.config.model import Config
 from kvshim.config.service_variables import (
     SERVICE_BACKUP_DIR,
     VARIABLES,

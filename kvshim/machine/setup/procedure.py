@@ -8,10 +8,10 @@ from typing import Final
 from kvshim.base.errors import CommandUsageError
 from kvshim.base.text import shell
 from kvshim.cluster.membership.setup_messages import SetupReply
-from kvshim.config import ClusterState, SetupFor
 from kvshim.config.flag import Passing
 from kvshim.config.flag_tables import names_with
 from kvshim.config.managed_files import KEY_FLAG, RETENTION_FLAGS
+from kvshim.config.model import ClusterState, SetupFor
 from kvshim.machine.backups.store_credentials import StoreCredentials, lend
 from kvshim.machine.dialog import Dialog
 from kvshim.machine.facts import service_settings, unfinished

@@ -12,8 +12,8 @@ from kvshim.advice.runners import Runner
 from kvshim.base.advice import Step, finding_and_steps, under
 from kvshim.base.errors import CommandUsageError, KvshimError
 from kvshim.base.text import shell
-from kvshim.config import SetupFor
 from kvshim.config.backup_url import BackupUrl
+from kvshim.config.model import SetupFor
 from kvshim.config.service_variables import (
     SERVICE_BACKUP_DIR,
     SERVICE_DATA_DIR,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from kvshim.base.errors import KvshimError, os_errors_as
 from kvshim.base.text import shell
-from kvshim.config import Config, SetupFor
+from kvshim.config.model import Config, SetupFor
 from kvshim.machine.facts.service_state import systemctl
 from kvshim.machine.facts.state import Host
 from kvshim.machine.facts.unit_state import unit_state

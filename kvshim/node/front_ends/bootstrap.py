@@ -9,9 +9,8 @@ from typing import Final
 
 from kvshim.base.errors import StartupError
 from kvshim.base.types import ClusterID
-from kvshim.config import Config
 from kvshim.config.feature_gates import COMPACT_HASH_CHECK
-from kvshim.config.model import ClusterState
+from kvshim.config.model import ClusterState, Config
 from kvshim.logs import Logger
 from kvshim.node.front_ends.cache_check import check_cache, forget_conversion, read_cache_note
 from kvshim.node.front_ends.cache_rebuild import rebuild_cache

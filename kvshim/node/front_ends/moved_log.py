@@ -12,9 +12,9 @@ from typing import Final
 
 from kvshim.base.errors import StartupError, os_errors_as
 from kvshim.cluster.membership.detected_address import DetectedAddress
-from kvshim.config import Config
 from kvshim.config.checks import check_front_end
 from kvshim.config.datastore_url import SCHEMA_DEFAULT, split_schema
+from kvshim.config.model import Config
 from kvshim.config.url import Scheme, Url
 from kvshim.store.backend.files import remove_database
 from kvshim.store.backend.member_file import (

@@ -28,9 +28,9 @@ from kvshim.cluster.operator.database_causes import (
 )
 from kvshim.cluster.operator.outage import Outage
 from kvshim.cluster.proposals.proposer import Proposer
-from kvshim.config import Config, Url
+from kvshim.config.model import Config
 from kvshim.config.own_host import is_gone, own_host
-from kvshim.config.url import Scheme, parse_url
+from kvshim.config.url import Scheme, Url, parse_url
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.front_ends.cache_store import Cache
 from kvshim.node.front_ends.fitness import CacheFitness

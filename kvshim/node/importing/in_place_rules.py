@@ -17,7 +17,7 @@ from kvshim.advice.runners import Runner
 from kvshim.base.advice import Step, under
 from kvshim.base.errors import StartupError
 from kvshim.base.text import utc
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.node.importing.earlier_data import EarlierData
 from kvshim.node.importing.options import ACCEPT_MISSING_WRITES
 from kvshim.pb.kvshim.member_pb2 import Member

@@ -16,7 +16,7 @@ from kvshim.backup.layout.times import format_time
 from kvshim.backup.sending.sender import START_SECONDS_MAX
 from kvshim.base.errors import KvshimError
 from kvshim.base.periodic import next_tick
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, Logger, NodeLog
 from kvshim.node.outdated.waiting import wait_until_accepted
 from kvshim.node.start_progress import StartProgress

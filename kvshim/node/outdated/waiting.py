@@ -10,7 +10,7 @@ from kvshim.advice.node_setup import NodeSetup
 from kvshim.base.component import Job, first_of
 from kvshim.base.errors import KvshimError
 from kvshim.base.periodic import next_tick
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, NodeLog
 from kvshim.node.notify import notify
 from kvshim.node.start_progress import StartProgress

@@ -9,7 +9,7 @@ from kvshim.advice.machine import Machine
 from kvshim.advice.pod_steps import set_replicas
 from kvshim.base.advice import Needs, Step, under
 from kvshim.base.errors import KvshimError
-from kvshim.config import ClusterState, Config
+from kvshim.config.model import ClusterState, Config
 from kvshim.node.startup.auto_choice import PeerAnswers
 from kvshim.node.startup.initial_members import first_name
 

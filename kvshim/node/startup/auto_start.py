@@ -15,7 +15,7 @@ from kvshim.base.errors import KvshimError
 from kvshim.cluster.joining.auto_admission import new_auto_id
 from kvshim.cluster.membership.member_calls import AUTO_JOIN, ask_address
 from kvshim.cluster.operator.admin_socket import NOT_BEGUN_CODE
-from kvshim.config import ClusterState, Config
+from kvshim.config.model import ClusterState, Config
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.startup import auto_advice
 from kvshim.node.startup.auto_choice import PeerAnswers

@@ -14,9 +14,9 @@ from kvshim.base.errors import StartupError
 from kvshim.base.types import ClusterID
 from kvshim.cluster.membership.identity import FIRST_INDEX, founding_id
 from kvshim.cluster.membership.joined import Joined
-from kvshim.config import ClusterState, Config, Url
 from kvshim.config.checks import check_initial_cluster, same_addresses
-from kvshim.config.url import parse_url
+from kvshim.config.model import ClusterState, Config
+from kvshim.config.url import Url, parse_url
 from kvshim.logs import Logger
 from kvshim.node.startup.auto_start import Admitted, auto_start
 from kvshim.node.startup.founding import wait_for_all

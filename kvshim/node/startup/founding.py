@@ -17,7 +17,7 @@ from typing import Final
 from kvshim.base.component import cancel_and_wait
 from kvshim.base.errors import StartupError
 from kvshim.cluster.membership.member_calls import CLUSTER_INFO, answer_caller
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.startup.initial_members import Founder, InitialMembers, Verdict, evaluate_answer
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest

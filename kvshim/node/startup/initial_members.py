@@ -14,8 +14,8 @@ from kvshim.base.errors import StartupError
 from kvshim.base.text import shell
 from kvshim.base.types import ClusterID
 from kvshim.cluster.membership.identity import cluster_id_of, member_id_of, new_cluster_id
-from kvshim.config import Config
 from kvshim.config.checks import check_own_name
+from kvshim.config.model import Config
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, Member
 from raft.types import MemberId
 

@@ -20,7 +20,7 @@ from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.operator.database_causes import database_unavailable
 from kvshim.cluster.operator.outage import Outage
 from kvshim.cluster.proposals.proposer import Proposer
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.store.apply.generations import Generations
 from kvshim.store.apply.machine import ApplyMachine
 from kvshim.store.backend.backend import Backend

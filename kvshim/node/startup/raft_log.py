@@ -16,7 +16,7 @@ from kvshim.cluster.membership.peers import Peers
 from kvshim.cluster.membership.timing import node_options
 from kvshim.cluster.operator.outage import Outage
 from kvshim.cluster.proposals.proposer import Proposer
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import Logger
 from kvshim.node.startup.forming import form
 from kvshim.node.startup.own_log import Bootstrapped, OwnLog, PeerChecks

@@ -8,8 +8,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from kvshim.cluster.membership.identity import FIRST_INDEX
-from kvshim.config import Config
 from kvshim.config.joiner_flags import advertised
+from kvshim.config.model import Config
 from kvshim.config.url import parse_url
 from kvshim.logs import LogEvent, Logger
 from kvshim.node.startup.storage import Storage

@@ -11,8 +11,8 @@ from pathlib import Path
 from kvshim.base.errors import StartupError, StorageError, os_errors_as
 from kvshim.base.files import sync
 from kvshim.cluster.membership.identity import FIRST_INDEX, FIRST_TERM
-from kvshim.config import Config
 from kvshim.config.feature_gates import COMPACT_HASH_CHECK
+from kvshim.config.model import Config
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.recovery.directory.data_dir_facts import DataDirFacts, gather
 from kvshim.recovery.directory.recovery_plan import forget_plan

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from kvshim.base.errors import KvshimError, StartupError
-from kvshim.config import Config
+from kvshim.config.model import Config
 
 
 def refuse_unprotected(config: Config, tolerated: Collection[str] = ()) -> None:

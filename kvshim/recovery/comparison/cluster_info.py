@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.errors import StartupError
-from kvshim.config import Config, Url
+from kvshim.config.model import Config
+from kvshim.config.url import Url
 from kvshim.logs import LogEvent, Logger
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo
 from kvshim.recovery.comparison.member_client import OutsiderClient, options_by_flags

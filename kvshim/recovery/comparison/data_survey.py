@@ -34,7 +34,7 @@ from kvshim.cluster.operator.newest_data import (
     RecoveryProcedure,
     have_forked,
 )
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.pki.files import Pki
 from kvshim.recovery.comparison.member_client import OutsiderClient, recorded_options
 from kvshim.recovery.comparison.member_survey import MemberAnswer, ask_members

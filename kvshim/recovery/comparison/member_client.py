@@ -21,7 +21,7 @@ from kvshim.cluster.membership.member_calls import (
     ask_address,
 )
 from kvshim.cluster.membership.timing import with_scaled_timeouts
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, Logger
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo, ClusterInfoRequest, Member
 from kvshim.pki.files import Pki

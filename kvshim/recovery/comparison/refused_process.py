@@ -23,7 +23,7 @@ from kvshim.cluster.membership.member_calls import (
     OtherRunRequest,
     ask_address,
 )
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, Logger
 from kvshim.pki.files import Pki
 from kvshim.recovery.comparison.data_survey import run_survey

@@ -19,7 +19,7 @@ from kvshim.base.errors import KvshimError, StartupError
 from kvshim.base.files import write_atomically
 from kvshim.cluster.joining.admission import hosts_of
 from kvshim.cluster.membership.joined import JOINED_NAME, Joined, Peer
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, Logger
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.pki.certificates import PkiError

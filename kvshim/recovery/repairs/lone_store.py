@@ -14,7 +14,7 @@ from kvshim.advice.detection import own_machine
 from kvshim.base.advice import ERROR_PREFIX, printed
 from kvshim.base.errors import KvshimError, RebuildNeeded
 from kvshim.cluster.integrity.own_rows import require_alone, run_salvage, way_out
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, NodeLog
 from kvshim.recovery.directory.data_dir_facts import DataDirFacts
 from kvshim.recovery.repairs.store_install import OWN_ROWS, LostStore

@@ -24,8 +24,8 @@ from kvshim.cluster.membership.integrity_messages import StoreRequest
 from kvshim.cluster.membership.joined import Joined
 from kvshim.cluster.membership.peer_addresses import usable
 from kvshim.cluster.membership.timing import with_scaled_timeouts
-from kvshim.config import Config, Url
-from kvshim.config.url import parse_url
+from kvshim.config.model import Config
+from kvshim.config.url import Url, parse_url
 from kvshim.logs import Logger
 from kvshim.pb.kvshim.member_pb2 import ClusterInfoRequest, Member
 from kvshim.pki.files import Pki

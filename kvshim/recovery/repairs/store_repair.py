@@ -13,7 +13,7 @@ from typing import Final
 
 from kvshim.advice.repair_limit import repair_obstacle
 from kvshim.base.errors import KvshimError, RebuildNeeded
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import LogEvent, Logger
 from kvshim.recovery.directory.data_dir_facts import gather
 from kvshim.recovery.repairs.lone_store import has_only_own_rows, rebuild_at_start

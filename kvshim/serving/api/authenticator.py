@@ -32,7 +32,7 @@ from kvshim.base.errors import (
 from kvshim.base.rpc import Call
 from kvshim.base.threads import start_pool
 from kvshim.cluster.reads.reader import Reader
-from kvshim.config import AuthConfig, TokenKind
+from kvshim.config.model import AuthConfig, TokenKind
 from kvshim.logs import LogEvent, Logger
 from kvshim.pb.kvshim.command_pb2 import LoginResponse
 

@@ -7,7 +7,7 @@ from kvshim.base.rpc import Call, Method, Reply, Unary
 from kvshim.cluster.membership.members import MemberRegistry
 from kvshim.cluster.proposals.write_gate import WriteGate
 from kvshim.cluster.reads.reader import Reader
-from kvshim.config import parse_url
+from kvshim.config.url import parse_url
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.serving.api.header import Headers

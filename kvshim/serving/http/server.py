@@ -9,7 +9,7 @@ from functools import partial
 
 from kvshim.base.errors import StartupError
 from kvshim.cluster.operator.client_expiry import ClientExpiry
-from kvshim.config import Url
+from kvshim.config.url import Url
 from kvshim.limits import Limit, LimitHits
 from kvshim.logs import LogEvent, Logger
 from kvshim.serving.http.connections import HttpConnections

@@ -11,7 +11,7 @@ from typing import Final
 from kvshim.base.errors import ClusterHasNoLeader, KvshimError
 from kvshim.cluster.operator.admin_server import AdminServer
 from kvshim.cluster.operator.admin_socket import NOT_BEGUN_CODE, SOCKET_NAME
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.logs import Logger
 from kvshim.metrics.registry import Metrics
 from kvshim.serving.http.health import HealthPages

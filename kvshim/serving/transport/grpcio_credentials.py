@@ -8,7 +8,7 @@ certificate fetcher runs on a thread of grpcio, once a handshake.
 import grpc
 
 from kvshim.base.errors import StartupError
-from kvshim.config import TlsVersion
+from kvshim.config.model import TlsVersion
 from kvshim.serving.transport.grpcio_environment import check_prepared
 from kvshim.serving.transport.tls.options import CurrentKeyPair, KeyPair, TlsOptions, Warn
 

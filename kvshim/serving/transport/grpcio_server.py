@@ -14,7 +14,7 @@ import grpc
 from kvshim.base.errors import StartupError
 from kvshim.base.rpc import Method
 from kvshim.cluster.operator.client_expiry import ClientExpiry
-from kvshim.config import Url
+from kvshim.config.url import Url
 from kvshim.logs import LogEvent, Logger
 from kvshim.metrics.calls import CallMetrics
 from kvshim.serving.transport.grpcio_credentials import server_credentials

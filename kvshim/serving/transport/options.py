@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass
 
-from kvshim.config import Config, Url
+from kvshim.config.model import Config
+from kvshim.config.url import Url
 from kvshim.serving.transport.tls.options import TlsOptions
 
 GRPC_OVERHEAD_BYTES = 512 * 1024

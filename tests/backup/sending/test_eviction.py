@@ -7,7 +7,7 @@ import pytest
 from kvshim.backup.destination import data_disk
 from kvshim.backup.destination.data_disk import DataDisk
 from kvshim.backup.destination.destinations import DestinationError
-from kvshim.config import load
+from kvshim.config.loading import load
 from kvshim.config.service_variables import SERVICE_BACKUP_DIR
 from kvshim.store.backend.disk_reserve import DiskUsage
 from tests.support import backup_senders

@@ -14,7 +14,7 @@ from kvshim.backup.layout.encryption import cipher_for, key_of
 from kvshim.backup.work import store_rebuild
 from kvshim.backup.work.jobs import RebuildJob
 from kvshim.backup.work.store_source import rebuild_from_backups
-from kvshim.config import BackupConfig
+from kvshim.config.model import BackupConfig
 from kvshim.pb.kvshim.command_pb2 import Command
 from kvshim.store.backend.backend import Backend
 from kvshim.store.mvcc.store import Store

@@ -31,7 +31,7 @@ from kvshim.cluster.proposals.leadership import Leadership
 from kvshim.cluster.proposals.proposer import Proposer
 from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, PairState
 from kvshim.cluster.upkeep.alarms import Alarms
-from kvshim.config import LoadedConfig, load
+from kvshim.config.loading import LoadedConfig, load
 from kvshim.pb.etcd.rpc_pb2 import CORRUPT, PutRequest, PutResponse
 from kvshim.pb.kvshim.member_pb2 import Member
 from kvshim.store.apply.commands import Command

@@ -17,7 +17,7 @@ from kvshim.cluster.operator.cluster_facts import (
 )
 from kvshim.cluster.operator.diagnosis import Diagnosis, diagnose, one_way
 from kvshim.cluster.operator.leader_causes import last_resort
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.store.backend.disk_reserve import DiskUsage
 from tests.support.messages import says, wording

@@ -10,8 +10,8 @@ import pytest
 
 from kvshim.base.errors import ClusterHasNoLeader, CorruptStore
 from kvshim.cluster.operator.kubernetes_watch import LOOKS, KubernetesWatch
-from kvshim.config import load
 from kvshim.config.joiner_flags import shared_flags
+from kvshim.config.loading import load
 from tests.support.terminal import commands_in
 
 NODE_LEASE = b"/registry/leases/kube-node-lease/one"

@@ -13,7 +13,7 @@ from kvshim.cluster.operator.cluster_facts import ClusterFacts, MemberFacts, Sto
 from kvshim.cluster.operator.diagnosis import diagnose
 from kvshim.cluster.operator.growth import Growth
 from kvshim.cluster.upkeep.reserve import ReserveState
-from kvshim.config import load
+from kvshim.config.loading import load
 from kvshim.notifications.messages import Occasion, compose
 from kvshim.notifications.problems import observation_of
 from kvshim.pb.etcd import rpc_pb2

@@ -18,7 +18,9 @@ from kvshim.cli.status_text import SERVICE_BACKUP_ADVICE, details
 from kvshim.cluster.joining.certificate_expiry import expiries, warnings
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.cluster.operator.status_values import alarm_values, with_diagnosis
-from kvshim.config import Config, LoadedConfig, SetupFor, load, service_variables
+from kvshim.config import service_variables
+from kvshim.config.loading import LoadedConfig, load
+from kvshim.config.model import Config, SetupFor
 from kvshim.machine.facts.verdict import BACKUP_ADVICE, check_line, verdict_lines
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.pki.files import Pki

@@ -9,7 +9,7 @@ from kvshim.base.types import KeyRange
 from kvshim.cluster.upkeep.disk_space import DiskSpace
 from kvshim.cluster.upkeep.quota import Quota
 from kvshim.cluster.upkeep.reserve import Reserve
-from kvshim.config import load
+from kvshim.config.loading import load
 from kvshim.pb.etcd import rpc_pb2 as pb
 from kvshim.store.apply.commands import Command
 from kvshim.store.backend.backend import Backend

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import Config
+from kvshim.config.model import Config
 from kvshim.machine.facts import service_settings, service_state
 from kvshim.machine.facts.state import STATE_FLAG, Host, HostState
 from kvshim.machine.kubernetes import distributions

@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 
 from kvshim.cli.main import main
-from kvshim.config import SetupFor, service_variables
+from kvshim.config import service_variables
+from kvshim.config.model import SetupFor
 from kvshim.machine.facts import service_state
 from kvshim.machine.facts.unit_state import UnitState
 from kvshim.machine.kubernetes import distributions

@@ -6,9 +6,10 @@ from pathlib import Path
 import pytest
 
 from kvshim.base.errors import StartupError
-from kvshim.config import Config, LoadedConfig, load
 from kvshim.config.datastore_url import with_schema
 from kvshim.config.errors import ConfigError
+from kvshim.config.loading import LoadedConfig, load
+from kvshim.config.model import Config
 from kvshim.node.front_ends.moved_log import (
     as_front_end,
     follow_moved_log,

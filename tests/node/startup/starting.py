@@ -9,7 +9,8 @@ import pytest
 
 from kvshim.base.errors import StartupError
 from kvshim.cli.data import import_data, recover
-from kvshim.config import Config, LoadedConfig, load
+from kvshim.config.loading import LoadedConfig, load
+from kvshim.config.model import Config
 from kvshim.logs import open_logger
 from kvshim.node.startup.forming import Formation, form
 from kvshim.node.startup.storage import Storage

@@ -5,7 +5,8 @@ from itertools import takewhile
 import pytest
 
 from kvshim.cluster.joining.auto_admission import is_auto_id, new_auto_id
-from kvshim.config import ConfigError, load
+from kvshim.config.errors import ConfigError
+from kvshim.config.loading import load
 from kvshim.node.startup.auto_advice import may_not_found, no_leader
 from kvshim.node.startup.auto_choice import PeerAnswers
 from kvshim.node.startup.initial_members import Founder, InitialMembers, founding_verdict

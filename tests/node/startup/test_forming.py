@@ -8,7 +8,7 @@ import pytest
 
 from kvshim.base.errors import KvshimError, StartupError
 from kvshim.cluster.membership.joined import Joined
-from kvshim.config import LoadedConfig, load
+from kvshim.config.loading import LoadedConfig, load
 from kvshim.node.startup.initial_members import initial_members
 from kvshim.node.startup.storage import Storage
 from kvshim.pb.kvshim.member_pb2 import ClusterInfo

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from kvshim.base.errors import StartupError
-from kvshim.config import Scheme, Url
+from kvshim.config.url import Scheme, Url
 from kvshim.metrics.registry import Metrics
 from kvshim.serving.http.limits import HttpLimits
 from kvshim.serving.http.pages import Versions, debug_routes, metrics_routes, version_routes

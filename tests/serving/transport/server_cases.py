@@ -12,7 +12,7 @@ import pytest
 from grpc.aio import AioRpcError
 
 from kvshim.base.errors import StartupError
-from kvshim.config import Scheme, Url
+from kvshim.config.url import Scheme, Url
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.transport.grpcio_server import channel_arguments
 from kvshim.serving.transport.listeners import listen

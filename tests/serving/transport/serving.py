@@ -10,7 +10,8 @@ import grpc
 
 from kvshim.base.errors import RevisionCompacted
 from kvshim.base.rpc import Bidi, BidiCall, Call, Method, ServerStream, SlicedBody, Unary
-from kvshim.config import MetricsLevel, Scheme, Url
+from kvshim.config.model import MetricsLevel
+from kvshim.config.url import Scheme, Url
 from kvshim.metrics.registry import Metrics
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.transport.grpcio_server import GrpcioServer

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from kvshim.config import PeerTls, TlsVersion
+from kvshim.config.model import PeerTls, TlsVersion
 from kvshim.serving.transport.tls.peers import PeerCredentials, peer_credentials
 from raft.interface import MemberId
 from raft.transport import Hello, PeerCertificate, Purpose

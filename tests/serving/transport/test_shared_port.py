@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from kvshim.config import Scheme, Url
+from kvshim.config.url import Scheme, Url
 from kvshim.metrics.registry import Metrics
 from kvshim.serving.transport.http2.limits import Http2Limits
 from kvshim.serving.transport.http2.server import Http2Server

@@ -10,7 +10,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from kvshim.base.errors import StartupError
-from kvshim.config import ClientTls, Scheme, TlsVersion, Url
+from kvshim.config.model import ClientTls, TlsVersion
+from kvshim.config.url import Scheme, Url
 from kvshim.pki.certificates import key_pem
 from kvshim.pki.decoding import decode_pem
 from kvshim.serving.transport.tls.client_certs import (

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kvshim.config import Scheme, Url
+from kvshim.config.url import Scheme, Url
 from kvshim.metrics.registry import Metrics
 from kvshim.serving.http.limits import HttpLimits
 from kvshim.serving.http.routes import Router

@@ -15,7 +15,8 @@ import pytest
 from grpc.aio import AioRpcError
 
 from kvshim.base.errors import StartupError
-from kvshim.config import Scheme, TlsVersion, Url
+from kvshim.config.model import TlsVersion
+from kvshim.config.url import Scheme, Url
 from kvshim.serving.transport.options import ServerOptions
 from kvshim.serving.transport.tls.options import TlsOptions
 from tests.serving.transport.serving import LOCAL, Served, serving, unary
@@ -195,7 +196,7 @@ import asyncio, sys
 from pathlib import Path
 from kvshim.serving.transport import grpcio_environment
 grpcio_environment.prepare([sys.argv[3]])
-from kvshim.config import Scheme, Url
+from kvshim.config.url import Scheme, Url
 from kvshim.serving.transport.options import ServerOptions
 from kvshim.serving.transport.tls.options import TlsOptions
 from tests.serving.transport.serving import serving

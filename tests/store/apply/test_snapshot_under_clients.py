@@ -20,7 +20,7 @@ from kvshim.cluster.upkeep.disk_space import DiskSpace
 from kvshim.cluster.upkeep.idle_commit import IdleCommit
 from kvshim.cluster.upkeep.physical_compaction import PhysicalCompaction
 from kvshim.cluster.upkeep.quota import Quota
-from kvshim.config import LoadedConfig, load
+from kvshim.config.loading import LoadedConfig, load
 from kvshim.metrics.registry import Metrics
 from kvshim.node.delivery import OutcomeDispatcher
 from kvshim.node.reports import Reports

@@ -15,7 +15,7 @@ from kvshim.backup.work.jobs import decode_job, encode_job
 from kvshim.backup.worker import run_job
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.membership.context import OutdatedData
-from kvshim.config import BackupConfig
+from kvshim.config.model import BackupConfig
 from raft.interface import Index, LogStatus, Membership, ProposalDropped, Term
 from raft.storage.log_storage import LogStorage
 from tests.system.backup_months.bucket import Connection, JobKilled

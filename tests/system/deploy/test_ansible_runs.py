@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kvshim.config import load
+from kvshim.config.loading import load
 from kvshim.config.service_variables import variables_in
 from tests.support.datastore import REPOSITORY
 

@@ -9,7 +9,9 @@ import pytest
 import yaml
 
 from kvshim import __version__
-from kvshim.config import ClusterState, NoticeKind, load
+from kvshim.config.loading import load
+from kvshim.config.model import ClusterState
+from kvshim.config.settings import NoticeKind
 from kvshim.pb.etcd import rpc_pb2
 from scripts.image import BACKUPS, DATA, images
 from tests.support.datastore import REPOSITORY, Datastore, Kind

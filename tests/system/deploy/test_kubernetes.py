@@ -6,7 +6,8 @@ from pathlib import Path
 import yaml
 
 from kvshim.base.version import KVSHIM_VERSION
-from kvshim.config import ClusterState, LoadedConfig, load
+from kvshim.config.loading import LoadedConfig, load
+from kvshim.config.model import ClusterState
 
 MANIFESTS = Path(__file__).parents[3] / "deploy" / "kubernetes"
 POD = yaml.safe_load((MANIFESTS / "deployment.yaml").read_text())["spec"]["template"]["spec"]

@@ -16,7 +16,8 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from kvshim.config import ConfigError, load
+from kvshim.config.errors import ConfigError
+from kvshim.config.loading import load
 from tests.support.datastore import BUILD_DIR
 from tests.support.program import KVSHIM
 from tests.system.weeks import results

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.text import shell
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.machine.kubernetes.distribution import (
     DistributionSettings,
     ExternalEtcd,

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from kvshim.base.advice import Step
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.machine.kubernetes.distribution import (
     DistributionError,
     DistributionSettings,

@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 from typing import Final
 
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.machine.kubernetes.distribution import (
     DistributionError,
     DistributionSettings,

@@ -15,7 +15,7 @@ from typing import Final
 from kvshim.base.errors import StartupError
 from kvshim.base.rpc import Bidi, Method, service_of
 from kvshim.cluster.operator.client_expiry import ClientExpiry
-from kvshim.config import Url
+from kvshim.config.url import Url
 from kvshim.limits import Limit, LimitHits
 from kvshim.logs import LogEvent, Logger
 from kvshim.metrics.calls import CallMetrics

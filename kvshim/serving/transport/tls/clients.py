@@ -5,7 +5,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from kvshim.base.errors import StartupError
-from kvshim.config import ClientTls, Url
+from kvshim.config.model import ClientTls
+from kvshim.config.url import Url
 from kvshim.logs import LogEvent, Logger
 from kvshim.pki.files import Pki
 from kvshim.pki.served import ServedCertificates

@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Callable, Sequence
 
 from kvshim.base.errors import StartupError
-from kvshim.config import TlsVersion
+from kvshim.config.model import TlsVersion
 from kvshim.pki.refused import Presenter
 from kvshim.pki.tls_contexts import trust_file
 from kvshim.serving.transport.tls.client_certs import ClientCertificatePolicy

@@ -15,9 +15,8 @@ from pathlib import Path
 from typing import NoReturn, Self
 
 from kvshim.base.errors import StartupError
-from kvshim.config import TlsVersion
 from kvshim.config.ciphers import OPENSSL_NAMES
-from kvshim.config.model import TlsFlags
+from kvshim.config.model import TlsFlags, TlsVersion
 from kvshim.pki.certificates import PkiError
 from kvshim.pki.decoding import decode_file
 from kvshim.pki.served import Served, ServedCertificates

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from kvshim.config import PeerTls
+from kvshim.config.model import PeerTls
 from kvshim.pki.refused import Presenter
 from kvshim.pki.served import ServedCertificates
 from kvshim.serving.transport.tls.client_certs import CertificateRefused, ClientCertificatePolicy

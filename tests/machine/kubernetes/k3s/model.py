@@ -9,7 +9,7 @@ from contextlib import closing, contextmanager, nullcontext, suppress
 
 from kvshim.backup.layout.encryption import new_backup_key
 from kvshim.base.errors import KvshimError
-from kvshim.config import SetupFor
+from kvshim.config.model import SetupFor
 from kvshim.machine.facts import service_state, unfinished, unit_state
 from kvshim.machine.kubernetes import distributions
 from kvshim.machine.kubernetes.k3s.bootstrap import hash_of, password_in

@@ -9,7 +9,7 @@ from typing import Any
 import grpc
 import pytest
 
-from kvshim.config import Url
+from kvshim.config.url import Url
 from kvshim.metrics.registry import Metrics
 from kvshim.serving.transport.http2.server import Http2Server
 from kvshim.serving.transport.options import ServerOptions

@@ -13,7 +13,7 @@ import h11
 import pytest
 
 from kvshim.base.rpc import Bidi, BidiCall, Call, Unary
-from kvshim.config import MetricsLevel
+from kvshim.config.model import MetricsLevel
 from kvshim.limits import LimitHits
 from kvshim.metrics.registry import Metrics
 from kvshim.pb.etcd import rpc_pb2

@@ -13,7 +13,7 @@ import pytest
 from grpc.aio import AioRpcError
 
 from kvshim.base.rpc import Bidi, BidiCall, Call, SlicedBody, Unary
-from kvshim.config import MetricsLevel
+from kvshim.config.model import MetricsLevel
 from kvshim.metrics.registry import Metrics
 from kvshim.pb.etcd import rpc_pb2
 from kvshim.serving.transport.http2 import frames

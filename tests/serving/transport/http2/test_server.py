@@ -7,7 +7,7 @@ from pathlib import Path
 
 import grpc
 
-from kvshim.config import TlsVersion
+from kvshim.config.model import TlsVersion
 from kvshim.metrics.registry import Metrics
 from kvshim.serving.transport.http2.limits import Http2Limits
 from kvshim.serving.transport.http2.server import Http2Server

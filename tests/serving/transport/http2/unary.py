@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from typing import NamedTuple
 
 from kvshim.base.rpc import Unary, UnaryHandler
-from kvshim.config import MetricsLevel
+from kvshim.config.model import MetricsLevel
 from kvshim.metrics.registry import Metrics
 from kvshim.serving.transport.http2.server import Http2Server
 from kvshim.serving.transport.options import ServerOptions
