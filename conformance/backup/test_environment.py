@@ -104,7 +104,7 @@ async def test_object_store_reports_http_and_https_mixed_up(
     variables = moto.variables()
     set_variables(variables | {"AWS_ENDPOINT_URL": f"https://127.0.0.1:{moto.port}"})
     with pytest.raises(
-        DestinationError, match=pattern(wording("object_store.no_tls", endpoint="AWS_ENDPOINT"))
+        DestinationError, match=pattern(wording("object_store.no_tls", endpoint="AWS_ENDPOINT_URL"))
     ):
         await check_round_trip(moto)
     set_variables(variables | {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{private_ca_server.port}"})

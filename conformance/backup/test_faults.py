@@ -240,7 +240,7 @@ async def test_object_store_reports_a_missing_server(
     for phase in PHASES:
         assert says(
             await tried.fail(phase),
-            wording("object_store.connection_refused", endpoint="AWS_ENDPOINT"),
+            wording("object_store.connection_refused", endpoint="AWS_ENDPOINT_URL"),
         )
 
 

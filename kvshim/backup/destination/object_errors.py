@@ -242,7 +242,7 @@ def describe_error(error: Exception, cloud: Cloud) -> str:
         prefix=cloud.prefix,
         credentials=cloud.credentials,
         bucket=cloud.bucket,
-        endpoint=cloud.endpoints[-1],
+        endpoint=cloud.endpoint,
         ca="AWS_CA_BUNDLE" if cloud.prefix == "AWS_" else "SSL_CERT_FILE",
     )
     return _with_answer(message, error)

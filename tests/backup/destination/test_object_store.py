@@ -58,7 +58,7 @@ def refused(status: str, code: str = "") -> Exception:
         (refused("402 Payment Required"), wording("object_store.refused") + " (402)"),
         (
             failed("HTTP error: error sending request\n dns error"),
-            wording("object_store.unknown_host", endpoint="AWS_ENDPOINT"),
+            wording("object_store.unknown_host", endpoint="AWS_ENDPOINT_URL"),
         ),
         (
             failed("HTTP error", "PUT http://169.254.169.254/latest/api/token"),
