@@ -34,6 +34,10 @@ from kvshim.machine.facts.verdict import (
     verdict_word,
 )
 
+SETUP_BACKUP_ADVICE: Final = (
+    "Continuous backups are off: to turn them on, run `kvshim setup --backup-to=FOLDER`"
+    " on one member, or with s3://BUCKET/PATH"
+)
 SERVICE_BACKUP_ADVICE: Final = (
     "Continuous backups are off: to turn them on, run `kvshim install-service --backup-to=FOLDER`"
     " on every member, or with s3://BUCKET/PATH"

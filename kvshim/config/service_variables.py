@@ -68,6 +68,11 @@ def service_setting(flag: str) -> str:
     return _in_config_file(flag) or normalize_variable(variable)
 
 
+def is_node_of_setup() -> bool:
+    """Has `kvshim setup` made the service?"""
+    return service_setting("setup-for") not in ("", "none")
+
+
 def service_data_dir() -> Path:
     """The service's data directory."""
     return Path(_in_config_file("data-dir") or data_dir_of_variables())

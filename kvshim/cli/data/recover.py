@@ -40,8 +40,12 @@ from kvshim.cluster.operator.newest_data import (
     DataComparison,
     RecoveryProcedure,
 )
-from kvshim.config.service_variables import service_data_dir, service_setting, service_variables
-from kvshim.machine.facts.state import is_node_of_setup
+from kvshim.config.service_variables import (
+    is_node_of_setup,
+    service_data_dir,
+    service_setting,
+    service_variables,
+)
 from kvshim.machine.kubernetes.advice import added_node_lines, new_certificate_lines
 from kvshim.node.outdated.ways_on import serve_own_data
 from kvshim.pb.kvshim.member_pb2 import Member

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from kvshim.config.model import ClusterState, Config, SetupFor
-from kvshim.config.service_variables import service_data_dir, service_setting
+from kvshim.config.service_variables import is_node_of_setup, service_data_dir, service_setting
 from kvshim.machine.facts import service_settings, service_state
 from kvshim.machine.facts.replaced_clusters import note_in
 from kvshim.machine.kubernetes import distributions
@@ -107,10 +107,6 @@ def forbids_new_cluster(saved: Mapping[str, str]) -> bool:
     """Have the service's settings been used with data?"""
     state = ClusterState(saved.get(STATE_FLAG) or ClusterState.NEW.value)
     return state is state.without_founding
-
-
-def is_node_of_setup() -> bool:
-    return service_setting("setup-for") not in ("", SetupFor.NONE.value)
 
 
 def can_guide_restore() -> bool:

@@ -146,7 +146,7 @@ def dropped_settings(etcd_flags: Mapping[str, str]) -> list[str]:
         return []
     warning = (
         f"these settings of etcd are not carried over: {', '.join(names)}. If you still need one,"
-        " pass it to `kvshim install-service` on every server (docs/configuration.md)"
+        " pass it to `kvshim setup` on every server (docs/configuration.md)"
     )
     return [warning]
 

@@ -25,7 +25,12 @@ from kvshim.cluster.membership.joined import Peer
 from kvshim.config.managed_files import KEY_FLAG
 from kvshim.config.model import SetupFor
 from kvshim.config.own_host import is_own_host
-from kvshim.config.service_variables import is_service_backup_dir, service_data_dir, service_setting
+from kvshim.config.service_variables import (
+    is_node_of_setup,
+    is_service_backup_dir,
+    service_data_dir,
+    service_setting,
+)
 from kvshim.config.url import Url, parse_url
 from kvshim.inspection.scratch import scratch_dir
 from kvshim.machine.backups.store_credentials import (
@@ -40,7 +45,6 @@ from kvshim.machine.facts.state import (
     Host,
     HostState,
     can_guide_restore,
-    is_node_of_setup,
 )
 from kvshim.machine.facts.unfinished import Unfinished
 from kvshim.machine.kubernetes.k3s.bootstrap import K3sBootstrap

@@ -14,7 +14,7 @@ from kvshim.base.advice import STEP_PREFIX
 from kvshim.base.json_values import from_json, to_json
 from kvshim.cli.cluster import status
 from kvshim.cli.main import main
-from kvshim.cli.status_text import SERVICE_BACKUP_ADVICE, details
+from kvshim.cli.status_text import SERVICE_BACKUP_ADVICE, SETUP_BACKUP_ADVICE, details
 from kvshim.cluster.joining.certificate_expiry import expiries, warnings
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.cluster.operator.status_values import alarm_values, with_diagnosis
@@ -204,10 +204,16 @@ async def test_advice_names_members_of_one_name_by_their_ids(tmp_path, capsys):
 
 @pytest.mark.parametrize("flags", [[], ["--watch"]])
 @pytest.mark.parametrize(
-    ("service_dir", "advice"), [(".", SERVICE_BACKUP_ADVICE), ("other", BACKUP_ADVICE)]
+    ("service_dir", "variables", "advice"),
+    [
+        (".", {"KVSHIM_SETUP_FOR": "k3s"}, SETUP_BACKUP_ADVICE),
+        (".", {}, SERVICE_BACKUP_ADVICE),
+        ("other", {"KVSHIM_SETUP_FOR": "k3s"}, BACKUP_ADVICE),
+    ],
+    ids=["setup", "install-service", "no service"],
 )
-def test_backup_advice_names_install_service_only_for_the_service(
-    flags, service_dir, advice, *, tmp_path, monkeypatch, capsys
+def test_backup_advice_names_the_command_that_made_the_node(
+    flags, service_dir, variables, advice, *, tmp_path, monkeypatch, capsys
 ):
     found = from_json(NodeStatus, {**ANSWER, "backup_configured": False})
     answers = [with_diagnosis(found, reads=True, writes=True)]
@@ -218,6 +224,7 @@ def test_backup_advice_names_install_service_only_for_the_service(
     monkeypatch.setattr(status, "exit_on_signals", lambda _code: None)
     monkeypatch.setattr(status, "WATCH_SECONDS", 0)
     monkeypatch.setattr(service_variables, "service_data_dir", lambda: tmp_path / service_dir)
+    monkeypatch.setattr(service_variables, "service_variables", lambda: variables)
     with suppress(SystemExit):
         main(["status", *flags, f"--data-dir={tmp_path}"])
     assert advice in capsys.readouterr().out.splitlines()

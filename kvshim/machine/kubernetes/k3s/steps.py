@@ -82,7 +82,7 @@ _LEADER_ELECTION: Final = (
 )
 _METRICS: Final = (
     "etcd-expose-metrics has no effect after the move. To keep the metrics, then run"
-    " `kvshim install-service --listen-metrics-urls=http://ADDRESS:2381` on one server at a time,"
+    " `kvshim setup --listen-metrics-urls=http://ADDRESS:2381` on one server at a time,"
     " with its address"
 )
 
