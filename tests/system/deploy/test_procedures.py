@@ -62,12 +62,14 @@ fi
 exit $code
 """
 KINE = """
-import sqlite3
+import hashlib, pathlib, sqlite3
+pathlib.Path("/var/lib/rancher/k3s/server/token").write_text("K10abc::server:password")
+bootstrap = "/bootstrap/" + hashlib.sha256(b"password").hexdigest()[:12]
 db = sqlite3.connect("/var/lib/rancher/k3s/server/db/state.db", isolation_level=None)
 db.execute("PRAGMA journal_mode=WAL")
 columns = "name, created, deleted, create_revision, prev_revision, lease, value, old_value"
 db.execute(f"CREATE TABLE kine (id INTEGER PRIMARY KEY AUTOINCREMENT, {columns})")
-for key in ("/registry/health", "/registry/namespaces/kube-system", "/bootstrap/0", "/mine"):
+for key in ("/registry/health", "/registry/namespaces/kube-system", bootstrap, "/mine"):
     db.execute("INSERT INTO kine VALUES (NULL, ?, 1, 0, 0, 0, 0, ?, NULL)", (key, b"k8s:enc:0"))
 """
 CLIENT = (
