@@ -19,6 +19,7 @@ from conformance.distributions.stand_ins import CERT, KEY, KUBECONFIG
 from conformance.real_cluster import host
 from conformance.real_cluster.base_disk import HOST_FILES, MASKED
 from conformance.real_cluster.network import NUMBERS, address_of
+from scripts.targets import NATIVE, fetched_python
 from tests.support.datastore import BUILD_DIR, REPOSITORY
 
 USER = "admin"
@@ -30,6 +31,7 @@ MODULES = (
     *("conformance/distributions/stand_ins.py", "conformance/distributions/service_managers.py"),
     *("conformance/distributions/k3s_bootstrap.py", "tests/support/distributions.py"),
     *("conformance/distributions/microk8s_stand_in.py", "conformance/distributions/k3s_server.py"),
+    "tests/support/waiting.py",
 )
 PROGRAMS = (
     *(BUILD_DIR / name for name in ("etcdctl", "kine", "kube-apiserver")),
@@ -93,6 +95,9 @@ def _add_stand_in(root: Path) -> None:
     for name in MODULES:
         host.run("install", "-D", "-m644", REPOSITORY / name, home / name)
     host.run("install", "-D", "-t", home / "bin", *PROGRAMS)
+    # Debian's Python is too old for the project's code.
+    shutil.copytree(fetched_python(NATIVE), home / "python", symlinks=True)
+    (home / "bin/python3").symlink_to("../python/bin/python3")
 
     cert, key = (root / path.lstrip("/") for path in (CERT, KEY))
     names = ",".join(f"IP:{address}" for address in ("127.0.0.1", *map(address_of, NUMBERS)))
