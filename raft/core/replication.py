@@ -314,10 +314,11 @@ def on_append_request(r: Replica, m: AppendRequest) -> None:
     elif m.prev_index < r.log.commit:
         # The request is late or repeated: the leader has all entries committed here (5.4.3).
         r.send_after_persist(AppendResponse(r.id, m.sender, r.term, r.log.commit))
-    elif r.log.matches(m.prev_index, m.prev_term):
+    elif r.log.matches(m.prev_index, m.prev_term) and (is_probe or not _skips_entries(r, m)):
         r.refusal = ""
         r.log.merge(m.entries)
         last = Index(m.prev_index + len(m.entries))
+        r.received = max(r.received, last)
         # Beyond `last` this log may differ from the leader's, also up to the leader's commit index.
         r.log.commit_to(min(m.commit, last))
         r.send_after_persist(AppendResponse(r.id, m.sender, r.term, last))
@@ -328,6 +329,15 @@ def on_append_request(r: Replica, m: AppendRequest) -> None:
     else:
         hint, hint_term = r.log.conflict_hint(min(m.prev_index, r.log.last_index), m.prev_term)
         r.send_after_persist(AppendRejected(r.id, m.sender, r.term, m.prev_index, hint, hint_term))
+
+
+def _skips_entries(r: Replica, m: AppendRequest) -> bool:
+    """Does it follow entries of its term that were never compared with this leader's?
+
+    After a rollback, they may be an earlier leader's. A rejection brings a probe, or is ignored
+    until a heartbeat has committed them.
+    """
+    return m.prev_index > r.received and m.prev_index > r.log.commit and m.prev_term == m.term
 
 
 def on_heartbeat(r: Replica, m: Heartbeat) -> None:
