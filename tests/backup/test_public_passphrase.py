@@ -18,6 +18,8 @@ def test_public_passphrase_is_a_note_that_passes_the_check(passphrase, notes, tm
     (backups := tmp_path / "backups").mkdir()
     (key := tmp_path / "backup.key").write_text(passphrase)
     flags = [f"--backup-to={backups}", f"--backup-key-file={key}"]
+    with Datastore(Kind.KVSHIM, tmp_path):
+        pass  # only a cluster that has data starts with a public key
     with Datastore(Kind.KVSHIM, tmp_path, flags) as node:
         wait_until(lambda: any(each.sends for each in ask_node(node.data_dir).view.backups or ()))
         causes = ask_node(node.data_dir).health.causes

@@ -35,9 +35,10 @@ def test_repair_discards_the_cache_of_the_named_front_end(
         assert named.client.range(b"key").kvs[0].value == b"value"
 
 
-async def test_repair_of_a_front_end_claims_no_comparison() -> None:
+async def test_repair_of_a_front_end_claims_no_comparison(tmp_path) -> None:
     registry = SimpleNamespace(own_id=1, members=[Member(id=1, name="one")])
-    discard = CacheDiscard(Mock(registry=registry), Mock(), Mock(), lambda _: None)
+    context = Mock(registry=registry, data_dir=tmp_path)
+    discard = CacheDiscard(context, Mock(), Mock(), lambda _: None)
     (repair,) = discard.admin_handlers()
     found = to_json(await repair.answer(MemberRequest()))
     assert found == {"member": "1", "equal": False, "named": [], "silent": []}

@@ -35,8 +35,7 @@ class Work:
     def __init__(self, node: Node, name: str) -> None:
         self._node, self._name = node, name
         self._etcd = EtcdClient(f"127.0.0.1:{node.client}")
-        self._live = WatchStream(self._etcd.channel)
-        self._live.create(b"live")
+        self._live = self._watch()
         self._http = HTTPConnection("127.0.0.1", node.client, timeout=SECONDS_MAX)
         self._page("/version")
         self._admin = socket.socket(socket.AF_UNIX)
@@ -115,10 +114,17 @@ class Work:
         login = pb.AuthenticateRequest(name="root", password=self._name)
         answer = self._etcd.call("etcdserverpb.Auth/Authenticate", login, pb.AuthenticateResponse)
         self._etcd.call_raw("etcdserverpb.Auth/AuthDisable", metadata=[("token", answer.token)])
+        self._live.close()  # authentication has ended it
+        self._live = self._watch()
 
     def add_root(self) -> None:
         self._auth("UserAdd", name="root", password=self._name)
         self._auth("UserGrantRole", user="root", role="root")
+
+    def _watch(self) -> WatchStream:
+        stream = WatchStream(self._etcd.channel)
+        stream.create(b"live")
+        return stream
 
     def _auth(self, method: str, **fields: str) -> None:
         request = getattr(pb, f"Auth{method}Request")(**fields)
