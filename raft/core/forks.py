@@ -48,6 +48,10 @@ def check_request(r: Replica, m: AppendRequest) -> None:
     found = _compare(r, marks, m.last_index if knows_end else None)
     if found.is_forked:
         _record_lack(r, m.sender, found.index)
+    elif m.marks and log.matches(m.prev_index, m.prev_term):  # then all before it do (paper 5.3)
+        kept = (mark for mark in m.marks if mark.index >= log.first_index)
+        if other := [each for each in kept if log.term_at(Index(each.index)) != each.term]:
+            _record_lack(r, m.sender, other[-1].index)
 
 
 def check_snapshot(r: Replica, m: InstallSnapshot) -> None:

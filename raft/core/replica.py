@@ -219,7 +219,7 @@ class Replica:
     acknowledged: Index = NO_INDEX
     """An index that this member has acknowledged, according to its leader's heartbeats."""
     received: Index = NO_INDEX
-    """The last entry that this member has accepted from its leader."""
+    """The last entry that this member has accepted since the last probe."""
     survey: TermSurvey | None = None
     """Set while `refill_term` is `UNKNOWN_TERM`."""
     won: frozenset[int] = frozenset()
@@ -406,7 +406,7 @@ class Replica:
         self.campaign_ticks = 0
         self.flush_due = False
         self.uncommitted_bytes = 0
-        self.term_start = self.pending_change = self.acknowledged = self.received = NO_INDEX
+        self.term_start = self.pending_change = self.acknowledged = NO_INDEX
         self.leaving = NOBODY
         self.heartbeat_elapsed = self.unanswered_ticks = 0
         self.restart_election_timer()

@@ -19,7 +19,7 @@ from raft.core.messages import (
 from raft.core.progress import Flow, Progress, quorum_index
 from raft.core.ready import SnapshotOrder
 from raft.core.replica import Replica
-from raft.core.types import NOBODY, Compacted, MemberId, Role
+from raft.core.types import NO_INDEX, NOBODY, Compacted, MemberId, Role
 from raft.interface import Index, Term
 
 PROBE_BYTES_MAX: Final = 1_024
@@ -309,6 +309,8 @@ def on_append_request(r: Replica, m: AppendRequest) -> None:
         forks.check_request(r, m)
     if not _follow(r, m.sender, m.term):
         return
+    if is_probe:
+        r.received = NO_INDEX
     if m.prev_index < r.log.commit and is_probe:
         forks.ask(r, m.sender)
     elif m.prev_index < r.log.commit:

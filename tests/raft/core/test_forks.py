@@ -53,14 +53,24 @@ def test_standby_records_a_fork_in_a_reused_term(writes: str) -> None:
     assert cluster.leaders() == [1]
 
 
-def test_lost_request_does_not_hide_uncommitted_entries_of_a_reused_term() -> None:
+@pytest.mark.parametrize("meanwhile", [("crash 2", "restart 2"), ()], ids=["restart", "none"])
+def test_lost_request_does_not_hide_uncommitted_entries_of_a_reused_term(meanwhile) -> None:
     cluster = Cluster().play("add 1 2 learners=2", "campaign 1", "stabilize", "copy 1")
     cluster.play(*RESTART_VOTER, "propose 1 b c", "ready 1", "deliver", "ready 2", "drop")
-    cluster.play("crash 2", "crash 1", "restore 1", "restart 2", *RESTART_VOTER[1:])
+    cluster.play(*meanwhile, "crash 1", "restore 1", *RESTART_VOTER[1:])
     before = cluster.run("log 2")
     cluster.play("propose 1 x y", "ready 1", "drop", "propose 1 z", "stabilize")
     assert cluster.members[2].fork.leader == 1
     assert cluster.run("log 2") == before
+
+
+def test_equal_empty_entry_does_not_hide_an_uncommitted_one_of_another_term() -> None:
+    cluster = Cluster().play("add 1 2 learners=2", "campaign 1", "stabilize", "copy 1")
+    unanswered = ("ready 1", "deliver", "ready 2", "drop")
+    cluster.play("propose 1 b", *unanswered, *RESTART_VOTER[:3], "ready 1")
+    cluster.play(*RESTART_VOTER[:3], "ready 1", *unanswered, "crash 2", "crash 1", "restore 1")
+    cluster.play(*RESTART_VOTER[1:], *RESTART_VOTER, *RESTART_VOTER, "restart 2").run_for(5)
+    assert cluster.members[2].fork is not None
 
 
 def test_equal_empty_entry_does_not_hide_a_fork() -> None:

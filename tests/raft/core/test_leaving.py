@@ -73,3 +73,9 @@ def test_change_is_found_after_more_entries_than_one_read_takes() -> None:
     cluster.play("propose 1 a b c", "change 1 remove 2")
     replica = cluster.members[1].node._replica
     assert replica.next_change(replica.log.last_index).leaving == 2
+
+
+def test_member_that_has_begun_a_pre_vote_applies_its_removal() -> None:
+    cluster = Cluster().play("add 1 2 3", "campaign 1", "stabilize", "change 1 remove 3")
+    cluster.play("ready 1", "deliver", "ready 3", "campaign 3", "ready 3", "ready 2", "deliver")
+    assert cluster.play("stabilize").members[3].membership.voters == {1, 2}
