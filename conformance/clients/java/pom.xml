@@ -14,6 +14,24 @@
     <jetcd.version>0.8.8</jetcd.version>
   </properties>
 
+  <dependencyManagement>
+    <dependencies>
+      <dependency>
+        <groupId>io.vertx</groupId>
+        <artifactId>vertx-grpc</artifactId>
+        <version>4.5.35</version> <!-- the latest of the series that jetcd uses -->
+      </dependency>
+      <!-- jetcd's libraries ask for both Netty 4.1 and 4.2, which cannot be mixed. -->
+      <dependency>
+        <groupId>io.netty</groupId>
+        <artifactId>netty-bom</artifactId>
+        <version>4.2.21.Final</version>
+        <type>pom</type>
+        <scope>import</scope>
+      </dependency>
+    </dependencies>
+  </dependencyManagement>
+
   <dependencies>
     <dependency>
       <groupId>io.etcd</groupId>
