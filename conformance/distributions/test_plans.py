@@ -1,4 +1,4 @@
-"""What a plan must find out before the API is down. etcd is real, and no API server runs."""
+"""What a plan must find out before the API is down. etcd is real."""
 
 import json
 
@@ -17,7 +17,6 @@ NAMESPACE = json.dumps({"apiVersion": "v1", "kind": "Namespace", "metadata": {"u
 @pytest.fixture
 def machine(boot) -> Machine:
     [machine] = boot(1)
-    machine.run("ln -sf /bin/true /run/lab/bin/kube-apiserver")
     return machine
 
 
@@ -30,6 +29,7 @@ def seed(machine: Machine, host: str = "127.0.0.1") -> str:
 
 
 def test_old_etcd_of_k0s_runs_alone_or_the_plan_refuses(machine):
+    machine.run("ln -sf /bin/true /run/lab/bin/kube-apiserver")  # it is not needed
     machine.install_k0s()
     machine.run("systemctl start k0scontroller")
     seed(machine)
