@@ -31,7 +31,10 @@ SETTINGS = (
     *("proc/sys/net/bridge", "proc/sys/net/core", "proc/sys/net/netfilter"),
     *("proc/sys/net/ipv4/conf/all", "sys/module/nf_conntrack/parameters"),
 )
-COUNTERS = {"ns_last_pid", "perf_event_max_sample_rate", "stat_refresh"}
+COUNTERS = {
+    *("ns_last_pid", "perf_event_max_sample_rate", "stat_refresh"),
+    *("hung_task_detect_count", "hung_task_warnings"),
+}
 """Writable files that are not settings, or that the kernel changes by itself."""
 
 
