@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from tests.support.waiting import wait_until
+from tests.support.waiting import WaitTimeout, wait_until
 from tests.system.weeks.verdicts import Broken, Undecided, Violation
 
 SAMPLE_SECONDS = 0.5
@@ -65,6 +65,12 @@ class Patience:
         self.starved_seconds += starved
         self.fair_seconds += elapsed - starved
         self._waits, self._sampled = waits, now
+
+    def sleep(self, seconds: float) -> None:
+        """Let this much of the clock pass, but at most `STRETCH_MAX` times as much real time."""
+        end = self.fair_seconds + seconds
+        with suppress(WaitTimeout):
+            wait_until(lambda: self.fair_seconds >= end, seconds * STRETCH_MAX, every=0.1)
 
     def require(
         self, kind: Broken, seconds: float, objection: Callable[[], str], every: float = 0.5

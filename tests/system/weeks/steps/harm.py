@@ -94,7 +94,7 @@ def write_witness(site):
     intact = [machine.name for machine in site.awake if machine.name not in site.model.harms]
     holders = {name for name in intact if site.has(name, key, serializable=False)}
     if site.has_backups and "wrong-clock" not in site.taken:
-        time.sleep(3)
+        site.patience.workers.sleep(3)
         status = site.awake[0].status() if site.awake else {}
         if status.get("healthy") and any(r["sent_ms"] > written_ms for r in status["backups"]):
             holders.add(BACKUPS)
