@@ -59,7 +59,9 @@ class Store:
         return self._call("get", "--prefix", PREFIX).split()
 
     def replace(self, old: str, new: str) -> None:
-        self._call("txn", stdin=f"\ndel {_key_of(old)}\n{_put(new)}\n\n\n")
+        """With the same token, K3s only saves its files again."""
+        delete = "" if old == new else f"del {_key_of(old)}\n"
+        self._call("txn", stdin=f"\n{delete}{_put(new)}\n\n\n")
 
     def _call(self, *words: str, stdin: str = "") -> str:
         command = ["etcdctl", *self._flags, *words]
