@@ -38,6 +38,7 @@ REPLAY_ENTRIES_MAX: Final = 300_000
 class UploadResult:
     """Result of an upload. `reason` says why the copy is not verified."""
 
+    timeline: TimelineName
     stem: str
     revision: int
     verified: bool
@@ -105,6 +106,11 @@ class FullBackups:
 
     async def make(self, pin: str = "") -> UploadResult:
         """Take a full backup now, even if another member is the sender. Raises `KvshimError`."""
+        done = await shielded(self._start(self._make(pin)))
+        position = self._progress.position
+        if done.verified or position is None or position.timeline == done.timeline:
+            return done
+        # The sender had left that timeline, so the changes up to the backup never arrived there.
         return await shielded(self._start(self._make(pin)))
 
     async def finish(self) -> None:
@@ -184,7 +190,7 @@ class FullBackups:
             self.pacing.doubt()
         result.require(Uploaded)
         reason = "" if is_verified else result.error  # a later error costs only the index
-        done = UploadResult(job.name.stem, local.revision, is_verified, reason)
+        done = UploadResult(position.timeline, job.name.stem, local.revision, is_verified, reason)
         self.unverified = done.reason
         self._uploaded_index = local.entry.index
         self._housekeeping.survey_soon()

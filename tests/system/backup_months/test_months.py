@@ -24,7 +24,7 @@ IN_CI = [pytest.mark.long, pytest.mark.ci]
     "seed",
     [
         pytest.param(seed, marks=NIGHTLY if CI_SEEDS <= number < SEEDS else IN_CI)
-        for number, seed in enumerate(seeds(SEEDS, failed=[11467663, 85439, 752630]))
+        for number, seed in enumerate(seeds(SEEDS, failed=[11467663, 85439, 752630, 440224]))
     ],
 )
 def test_backups_keep_their_promises_for_months(seed):
