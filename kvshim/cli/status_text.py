@@ -26,21 +26,12 @@ from kvshim.base.advice import STEP_PREFIX
 from kvshim.base.text import ago, format_size, name_or_id, table
 from kvshim.base.version import AUTOMATIC_VERSION
 from kvshim.cli.output import LABELS, Style
-from kvshim.config.service_variables import is_service_backup_dir
+from kvshim.config.service_variables import backup_command, is_service_backup_dir
 from kvshim.machine.facts.verdict import (
     BACKUP_ADVICE,
     are_front_ends,
     may_fail,
     verdict_word,
-)
-
-SETUP_BACKUP_ADVICE: Final = (
-    "Continuous backups are off: to turn them on, run `kvshim setup --backup-to=FOLDER`"
-    " on one member, or with s3://BUCKET/PATH"
-)
-SERVICE_BACKUP_ADVICE: Final = (
-    "Continuous backups are off: to turn them on, run `kvshim install-service --backup-to=FOLDER`"
-    " on every member, or with s3://BUCKET/PATH"
 )
 
 STYLES: Final = {
@@ -65,6 +56,14 @@ _TIE_BREAKER: Final = {
 
 _REACHED = {True: "yes", False: "no", None: "not asked"}
 _LABELS = {Severity.CRITICAL: "Problem", Severity.WARNING: "Warning", Severity.INFO: "Note"}
+
+
+def service_backup_advice() -> str:
+    command, where = backup_command("FOLDER")
+    return (
+        f"Continuous backups are off: to turn them on, run `{command}` {where}, or with"
+        " s3://BUCKET/PATH"
+    )
 
 
 def lines(

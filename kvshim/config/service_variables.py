@@ -70,7 +70,16 @@ def service_setting(flag: str) -> str:
 
 def is_node_of_setup() -> bool:
     """Has `kvshim setup` made the service?"""
-    return service_setting("setup-for") not in ("", "none")
+    from kvshim.config.model import SetupFor
+
+    return service_setting("setup-for") not in ("", SetupFor.NONE.value)
+
+
+def backup_command(destination: str) -> tuple[str, str]:
+    """The command that turns on the service's backups, and where to run it."""
+    if is_node_of_setup():
+        return f"kvshim setup --backup-to={destination}", "on one member"
+    return f"kvshim install-service --backup-to={destination}", "on every member"
 
 
 def service_data_dir() -> Path:

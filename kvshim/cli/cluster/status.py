@@ -28,10 +28,10 @@ from kvshim.cli.admin_options import (
 from kvshim.cli.output import say, say_json
 from kvshim.cli.prompts import PASSWORD_VARIABLE, ask_password
 from kvshim.cli.signal_exit import exit_on_signals
-from kvshim.cli.status_text import SERVICE_BACKUP_ADVICE, SETUP_BACKUP_ADVICE, STYLES, lines
+from kvshim.cli.status_text import STYLES, lines, service_backup_advice
 from kvshim.cli.waiting import showing
 from kvshim.cluster.operator.admin_socket import AdminError, NotRunning
-from kvshim.config.service_variables import is_node_of_setup, is_service_data_dir
+from kvshim.config.service_variables import is_service_data_dir
 from kvshim.config.values import parse_duration
 from kvshim.machine.facts.local_node import ask_node
 from kvshim.machine.facts.verdict import BACKUP_ADVICE, CANNOT_WRITE, NEEDS_ATTENTION, check_line
@@ -115,7 +115,7 @@ def run(
         raise CommandUsageError("--timeout needs --wait")
     advice = BACKUP_ADVICE
     if not named and is_service_data_dir(data_dir):
-        advice = SETUP_BACKUP_ADVICE if is_node_of_setup() else SERVICE_BACKUP_ADVICE
+        advice = service_backup_advice()
     screen = partial(lines, shows_all=shows_all, backup_advice=advice)
     found: Status
     awaited = ""

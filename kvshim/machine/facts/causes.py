@@ -12,7 +12,7 @@ from kvshim.admin.status_codes import StatusCode
 from kvshim.base.advice import Step
 from kvshim.base.errors import KvshimError
 from kvshim.config.model import SetupFor
-from kvshim.config.service_variables import is_service_data_dir, service_setting
+from kvshim.config.service_variables import is_node_of_setup, is_service_data_dir, service_setting
 from kvshim.machine.facts import service_state, unfinished
 from kvshim.machine.facts.replaced_clusters import awaited_clusters, note_in
 from kvshim.machine.kubernetes import distributions
@@ -31,7 +31,7 @@ def with_host_causes(
     kinds = (kind for kind in distributions.DISTRIBUTIONS if kind.value == setup_for)
     found = [cause for kind in kinds for cause in _causes(kind, status, data_dir)]
     found = [*_unfinished(status.view.member_id), *found]
-    found += _not_joined(data_dir) if setup_for not in ("", SetupFor.NONE.value) else ()
+    found += _not_joined(data_dir) if is_node_of_setup() else ()
     found = [cause for cause in found if cause.code not in without]
     if not found:
         return status

@@ -18,7 +18,7 @@ from kvshim.base.text import shell
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
 from kvshim.config.loading import unchecked_settings
 from kvshim.config.own_host import is_own_host
-from kvshim.config.service_variables import is_node_of_setup, service_variables
+from kvshim.config.service_variables import backup_command, service_variables
 from kvshim.config.url import ANYWHERE, Url, parse_url
 from kvshim.machine.kubernetes.api_server import ApiServerCertificate, is_outdated
 from kvshim.machine.kubernetes.check_line import CheckLine, failed, ok, skipped
@@ -228,11 +228,11 @@ def _backups_in(status: NodeStatus) -> CheckLine | None:
     """None while backups are catching up."""
     reports = status.view.backups or ()
     if not reports:
-        command = "setup" if is_node_of_setup() else "install-service"
+        command, where = backup_command(shell(LOCAL_BACKUPS))
         return failed(
-            "Backups are off. Turn them on, on every server. This folder is lost with its machine;"
+            f"Backups are off. Turn them on, {where}. This folder is lost with its machine;"
             " docs/backups.md shows how to encrypt them in a share or a bucket:",
-            f"kvshim {command} --backup-to={shell(LOCAL_BACKUPS)}",
+            command,
         )
     for cause in status.health.causes:
         if cause.code in (

@@ -14,7 +14,7 @@ from kvshim.base.advice import STEP_PREFIX
 from kvshim.base.json_values import from_json, to_json
 from kvshim.cli.cluster import status
 from kvshim.cli.main import main
-from kvshim.cli.status_text import SERVICE_BACKUP_ADVICE, SETUP_BACKUP_ADVICE, details
+from kvshim.cli.status_text import details
 from kvshim.cluster.joining.certificate_expiry import expiries, warnings
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME
 from kvshim.cluster.operator.status_values import alarm_values, with_diagnosis
@@ -206,8 +206,8 @@ async def test_advice_names_members_of_one_name_by_their_ids(tmp_path, capsys):
 @pytest.mark.parametrize(
     ("service_dir", "variables", "advice"),
     [
-        (".", {"KVSHIM_SETUP_FOR": "k3s"}, SETUP_BACKUP_ADVICE),
-        (".", {}, SERVICE_BACKUP_ADVICE),
+        (".", {"KVSHIM_SETUP_FOR": "k3s"}, "`kvshim setup --backup-to=FOLDER` on one member"),
+        (".", {}, "`kvshim install-service --backup-to=FOLDER` on every member"),
         ("other", {"KVSHIM_SETUP_FOR": "k3s"}, BACKUP_ADVICE),
     ],
     ids=["setup", "install-service", "no service"],
@@ -227,4 +227,4 @@ def test_backup_advice_names_the_command_that_made_the_node(
     monkeypatch.setattr(service_variables, "service_variables", lambda: variables)
     with suppress(SystemExit):
         main(["status", *flags, f"--data-dir={tmp_path}"])
-    assert advice in capsys.readouterr().out.splitlines()
+    assert advice in capsys.readouterr().out

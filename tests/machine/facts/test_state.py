@@ -104,6 +104,7 @@ def health(machine, monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(causes, "is_service_data_dir", lambda _: True)
     monkeypatch.setattr(causes, "service_setting", lambda _: machine.kind)
+    monkeypatch.setattr(causes, "is_node_of_setup", lambda: bool(machine.kind))
     monkeypatch.setattr(service_state, "has_systemd", lambda: True)
     monkeypatch.setattr(service_state, "unit_property", lambda _: "enabled")
 

@@ -165,6 +165,19 @@ def test_check_notices_a_leave_that_emptied_dqlite(site, monkeypatch):
     assert mark() == "SKIPPED"
 
 
+@pytest.mark.parametrize(("setup_for", "command"), [("k3s", "setup"), ("", "install-service")])
+def test_check_turns_backups_on_with_the_command_that_made_the_node(
+    site, monkeypatch, setup_for, command
+):
+    site.install("k3s")
+    variables = {"KVSHIM_SETUP_FOR": setup_for}
+    monkeypatch.setattr("kvshim.config.service_variables.service_variables", lambda: variables)
+    nodes = subprocess.CompletedProcess([], 0, '{"items": []}')
+    monkeypatch.setattr("kvshim.machine.migration.check.run_program", lambda *_command: nodes)
+    lines = dict(check_migration(installed_distribution(None), site.node.data, no_progress))
+    assert f"kvshim {command} --backup-to=" in str(lines["backups"])
+
+
 def test_certificate_of_another_issuer_is_not_replaced(site):
     site.install("k3s")
     request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=kubernetes -keyout /dev/null -out"
