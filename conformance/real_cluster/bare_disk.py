@@ -40,7 +40,11 @@ PROGRAMS = (
 
 
 def bare_disk(*more_packages: str) -> Path:
-    inputs = [*PROGRAMS, *(REPOSITORY / name for name in MODULES)]
+    inputs = [
+        *PROGRAMS,
+        fetched_python(NATIVE) / "bin/python3",
+        *(REPOSITORY / name for name in MODULES),
+    ]
     return debian_disk(more_packages, _add_stand_in, inputs)
 
 

@@ -51,8 +51,7 @@ def wait_for_restart(node: Node) -> None:
     before = restarts(node)
     wait_until(lambda: restarts(node) > before, WAIT_SECONDS, every=1)
     node.wait("[[ -z $(ss -Hltn sport = 6443) ]]", 30)
-    wait_until(lambda: show(node, "k3s", "ActiveState") != "deactivating", 30, every=1)
-    assert show(node, "k3s", "ActiveState") == "activating"
+    wait_until(lambda: show(node, "k3s", "ActiveState") == "activating", 30, every=1)
 
 
 def has_lost_a_lease(node: Node) -> bool:
