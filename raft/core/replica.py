@@ -219,7 +219,7 @@ class Replica:
     acknowledged: Index = NO_INDEX
     """An index that this member has acknowledged, according to its leader's heartbeats."""
     received: Index = NO_INDEX
-    """The last entry that this member has accepted since the last probe."""
+    """The last entry that this member has got from its leader, in the last probe or since."""
     survey: TermSurvey | None = None
     """Set while `refill_term` is `UNKNOWN_TERM`."""
     won: frozenset[int] = frozenset()

@@ -312,6 +312,9 @@ def on_append_request(r: Replica, m: AppendRequest) -> None:
     if is_probe:
         r.received = NO_INDEX
     if m.prev_index < r.log.commit and is_probe:
+        # If the probe is a repeated one, the leader continues after its entries.
+        equal = (entry.index for entry in m.entries if r.log.matches(entry.index, entry.term))
+        r.received = max(equal, default=NO_INDEX)
         forks.ask(r, m.sender)
     elif m.prev_index < r.log.commit:
         # The request is late or repeated: the leader has all entries committed here (5.4.3).

@@ -79,3 +79,13 @@ def test_member_that_has_begun_a_pre_vote_applies_its_removal() -> None:
     cluster = Cluster().play("add 1 2 3", "campaign 1", "stabilize", "change 1 remove 3")
     cluster.play("ready 1", "deliver", "ready 3", "campaign 3", "ready 3", "ready 2", "deliver")
     assert cluster.play("stabilize").members[3].membership.voters == {1, 2}
+
+
+def test_member_whose_slow_disk_brings_a_second_probe_applies_its_removal() -> None:
+    cluster = Cluster().play("add 1 2 3", "campaign 1", "stabilize", "unreachable 1 2")
+    cluster.play("disk 2 hold", "propose 1 a", "stabilize")
+    cluster.play("change 1 remove 2", "disk 3 hold", "stabilize")
+    for _ in range(2 * cluster.members[1].node._replica.options.heartbeat_ticks):
+        cluster.play("tick 1", "stabilize")
+    cluster.play("disk 2 release", "ready 2", "deliver", "stabilize")
+    assert cluster.members[2].membership.voters == {1, 3}
