@@ -19,7 +19,7 @@ from tests.system.cluster.cluster import NetworkKind
 from tests.system.cluster.namespaces import permitted
 from tests.system.pair.destinations import Share
 from tests.system.pair.faults import FILE_SYSTEM
-from tests.system.pair.pair import JoinedPair, Pair, shared_folder
+from tests.system.pair.pair import JoinedPair, Pair, mounted_share
 from tests.system.pair.series import Blow, Circumstance, Effect, Series, plan
 from tests.system.real_cuts.disk import why_unavailable
 
@@ -70,7 +70,7 @@ def _run(on: str, directory: Path, seed: int, blows: Sequence[Blow], effects: li
         if on == "seaweedfs":
             destination = stack.enter_context(relayed_bucket(SEAWEEDFS, directory))
         else:
-            destination = Share(stack.enter_context(shared_folder()))
+            destination = Share(stack.enter_context(mounted_share()))
         kind, network = (Pair, JoinedPair)[seed % 2], NetworkKind.NAMESPACES
         pair = stack.enter_context(kind(directory, destination.url, network=network, seed=seed))
         if on == "seaweedfs":

@@ -24,7 +24,7 @@ class FailingDestination(Protocol):
 
 @dataclass(frozen=True)
 class Share:
-    """A folder from `shared_folder`. Its URL is a link, which changes at once like a mount."""
+    """A folder in a parent of its own. Its URL is a link, which changes at once like a mount."""
 
     folder: Path
 

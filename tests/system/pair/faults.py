@@ -6,8 +6,9 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import fields
 from enum import StrEnum
 
+from tests.system.cluster.joined_nodes import JoiningMember
 from tests.system.cluster.member import Member
-from tests.system.pair.pair import JoinedPair, Pair
+from tests.system.pair.pair import Pair
 from tests.system.real_cuts.boot import reboot
 from tests.system.real_cuts.disk import LoopDisk, Writeback
 from tests.system.real_cuts.machines import Machine
@@ -22,6 +23,12 @@ class Fault(StrEnum):
     PARTITION = "partition"
     ONE_WAY = "one-way partition"
     """The member receives, but nothing that it sends arrives."""
+
+
+class JoiningMachine(Machine, JoiningMember):
+    def command(self, initial_cluster: str = "", state: str = "") -> list[str]:
+        self.peer_flags = ()
+        return Machine.command(self, initial_cluster, state)
 
 
 def strike(pair: Pair, fault: Fault, member: Member, choices: random.Random) -> None:
@@ -69,8 +76,8 @@ def on_loop_disks(pair: Pair) -> Iterator[None]:
     """Give the members of a pair that has not started disks whose power can be cut."""
     with ExitStack() as stack:
         for at, member in enumerate(pair.members):
-            machine = Machine(*(getattr(member, field.name) for field in fields(member)))
-            machine.peer_flags = () if isinstance(pair, JoinedPair) else None
+            kind = JoiningMachine if isinstance(member, JoiningMember) else Machine
+            machine = kind(*(getattr(member, field.name) for field in fields(member)))
             machine.disk = stack.enter_context(closing(LoopDisk(member.directory, FILE_SYSTEM)))
             stack.callback(machine.kill)
             pair.members[at] = machine

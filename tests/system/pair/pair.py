@@ -12,6 +12,7 @@ import grpc
 
 from kvshim.base.errors import KvshimError
 from kvshim.cluster.operator.admin_socket import SOCKET_NAME, AdminClient
+from tests.support.hung_share import Share
 from tests.support.process import START_SECONDS_MAX
 from tests.support.waiting import wait_until
 from tests.system.cluster.clients import client
@@ -34,6 +35,16 @@ def shared_folder() -> Iterator[Path]:
         yield parent / "share"
     finally:
         shutil.rmtree(parent)
+
+
+@contextmanager
+def mounted_share() -> Iterator[Path]:
+    """After a power cut the members are on two machines, and refuse a folder of their own."""
+    with (
+        tempfile.TemporaryDirectory(prefix="kvshim-pair-", dir=MEMORY) as parent,
+        Share(Path(parent)) as share,
+    ):
+        yield share.path
 
 
 class Pair(Cluster):

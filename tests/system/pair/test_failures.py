@@ -18,7 +18,7 @@ from tests.system.cluster.member import Member
 from tests.system.pair.conftest import FormPair
 from tests.system.pair.faults import FILE_SYSTEM, Fault, cut_power, on_loop_disks, repair, strike
 from tests.system.pair.load import Pauses, checked_load, serves, until_logged
-from tests.system.pair.pair import SECONDS_MAX, Pair, failures_tolerated
+from tests.system.pair.pair import SECONDS_MAX, Pair, failures_tolerated, mounted_share
 from tests.system.real_cuts.disk import why_unavailable
 
 NIGHTLY = pytest.mark.nightly(part="pairs")
@@ -26,10 +26,14 @@ ROLES = ("leader", "follower")
 
 
 @pytest.fixture
-def machines(tmp_path: Path, share: Path, cuttable_network: NetworkKind) -> Iterator[Pair]:
+def machines(tmp_path: Path, cuttable_network: NetworkKind) -> Iterator[Pair]:
     if reason := why_unavailable(FILE_SYSTEM):
         pytest.skip(reason)
-    with Pair(tmp_path, share, network=cuttable_network) as pair, on_loop_disks(pair):
+    with (
+        mounted_share() as share,
+        Pair(tmp_path, share, network=cuttable_network) as pair,
+        on_loop_disks(pair),
+    ):
         pair.start()
         pair.turn_on()
         yield pair
