@@ -71,7 +71,10 @@ def test_restore_over_the_old_folder_raises_the_revision_and_keeps_the_files(nod
     assert served(replace(node, directory=tmp_path)) == ["mistake", "saved"]
 
 
-def test_restore_into_a_new_folder_before_the_node_stops_is_served(node, saved, tmp_path):
+@pytest.mark.parametrize("left_by_0_8_0", [(), ("kv-times",)], ids=str)
+def test_restore_into_a_new_folder_before_the_node_stops_is_served(
+    node, saved, tmp_path, left_by_0_8_0
+):
     def has_noted_a_write():
         node.etcdctl("put", "late", "1")
         return (node.data_dir / "kv-times").exists()
@@ -80,7 +83,9 @@ def test_restore_into_a_new_folder_before_the_node_stops_is_served(node, saved, 
         wait_until(has_noted_a_write, 60, node.tail)
         node.data_dir.rename(tmp_path / "old")
         restore_into(node.data_dir, saved)
-        wait_until(has_noted_a_write, 60, node.tail)
+        node.etcdctl("put", "later", "1")
+    for name in left_by_0_8_0:
+        shutil.copy(tmp_path / "old" / name, node.data_dir)
     assert served(node) == ["saved"]
 
 

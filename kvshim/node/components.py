@@ -599,7 +599,7 @@ def _assemble(core: _Core, handler: _Later[CorruptionHandler]) -> Components:
 
 def _time_notes(core: _Core) -> TimeNotes:
     context = core.context
-    file = TimesFile(context.data_dir, context.cluster_id, core.storage.data_dir.is_hidden)
+    file = TimesFile(context.data_dir, context.cluster_id, core.storage.data_dir.is_gone)
     return TimeNotes(
         file,
         context.store,

@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from kvshim.base.component import cancel_and_wait
+from kvshim.cluster.upkeep.times_file import TIMES_NAME
 from kvshim.logs import LogEvent
 from kvshim.node.data_dir_watch import DataDirWatch
 from kvshim.store.backend.datadir import DataDir
@@ -57,6 +58,22 @@ def test_node_keeps_serving_the_last_copy_of_a_missing_directory(tmp_path):
 
         wait_until(lambda: LogEvent.DATA_DIR_MISSING in node.log.read_text(), 60, node.tail)
         assert client.range(b"key").kvs[0].value == b"value"
+
+
+def test_node_leaves_an_emptied_directory_empty(tmp_path):
+    """`kubeadm reset` empties it before it stops the node, and `kubeadm init` needs it empty."""
+    with Datastore(Kind.KVSHIM, tmp_path) as node, closing(EtcdClient(node.target)) as client:
+        client.put(b"key", b"noted")
+        wait_until((node.data_dir / TIMES_NAME).exists, 60, node.tail)
+        client.put(b"key", b"not noted yet")
+        node.pause()
+        for path in node.data_dir.iterdir():
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+        node.send_signal(signal.SIGTERM)
+        node.resume()
+
+        node.wait_exit()
+        assert list(node.data_dir.iterdir()) == []
 
 
 @pytest.mark.virtual_time

@@ -50,16 +50,16 @@ class TimesFile:
     """One cluster's notes in a data directory."""
 
     def __init__(
-        self, data_dir: Path, cluster_id: int, is_hidden: Callable[[], bool] = lambda: False
+        self, data_dir: Path, cluster_id: int, is_gone: Callable[[], bool] = lambda: False
     ) -> None:
-        """While the directory `is_hidden` by another one, notes are dropped."""
-        self._is_hidden = is_hidden
+        """While the directory `is_gone`, notes are dropped: kubeadm needs an emptied one empty."""
+        self._is_gone = is_gone
         self._path, self._old_path = data_dir / TIMES_NAME, data_dir / OLD_TIMES_NAME
         self._seed = zlib.crc32(b"%x" % cluster_id)
 
     def append(self, note: TimeNote) -> None:
         """Raises `OSError`."""
-        if self._is_hidden():
+        if self._is_gone():
             return
         fields = _FIELDS.pack(*note)
         file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -139,6 +139,10 @@ class DataDir:
             return not self.is_replaced()
         return False
 
+    def is_gone(self) -> bool:
+        """Would a new file land in an emptied directory, or in another one? Raises `OSError`."""
+        return not exists(self._lock_path) or self.is_hidden()
+
     def is_hidden(self) -> bool:
         """Does the path lead to another directory's data, as after a mount?"""
         with suppress(OSError):  # a write fails with a better message

@@ -229,8 +229,8 @@ def _shows_use(directory: Path, name: str) -> bool:
     if not os.access(path, os.R_OK):
         return name.endswith((".db", ".json"))  # whoever reads it next names it in the refusal
     if name in ("kv-times", "last-backup.json"):
-        # A node writes these by their paths, so also into a restore that has taken its directory's
-        # place. Without that data they stay conflicts, and keep an emptied node from serving.
+        # A running node may have left these in a restore that has taken its directory's place.
+        # Without that data they stay conflicts.
         return has_etcd_folder(directory)
     if name == "pki":
         return bool(os.listdir(path))
