@@ -1,6 +1,5 @@
 """`kvshim status --wait`: polls the local node until its restart is over."""
 
-import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -10,16 +9,13 @@ from kvshim.admin.status import NodeStatus
 from kvshim.base.errors import KvshimError
 from kvshim.base.launch import UNIT
 from kvshim.base.version import KVSHIM_VERSION
-from kvshim.cli.output import say
+from kvshim.cli.waiting import named_task
 from kvshim.cluster.operator.restarts import why_unsettled
 from kvshim.config.service_variables import is_service_data_dir
 from kvshim.machine.facts import service_state
 from kvshim.machine.facts.unit_state import UnitState, unit_state
 
 POLL_SECONDS: Final = 1.0
-
-QUIET_SECONDS: Final = 10.0
-"""A restart usually ends sooner. After that, a new reason is printed at most this often."""
 
 
 def wait(ask: Callable[[], NodeStatus], data_dir: Path, seconds: float) -> tuple[NodeStatus, str]:
@@ -28,8 +24,7 @@ def wait(ask: Callable[[], NodeStatus], data_dir: Path, seconds: float) -> tuple
     Raises the `KvshimError` of `ask` if the node does not answer at the end.
     """
     is_service = is_service_data_dir(data_dir) and service_state.has_systemd()
-    began = said_at = time.monotonic()
-    said = ""
+    began = time.monotonic()
     while True:
         # The unit comes first: an answer from before the end of its job may be the old process's.
         unit = unit_state(UNIT) if is_service else None
@@ -43,10 +38,8 @@ def wait(ask: Callable[[], NodeStatus], data_dir: Path, seconds: float) -> tuple
             reason = _why_restart_pends(unit, status) or why_unsettled(status)
             if not reason or time.monotonic() - began >= seconds:
                 return status, reason
-        if reason != said and time.monotonic() - said_at >= QUIET_SECONDS:
-            said, said_at = reason, time.monotonic()
-            say(f"Waiting: {reason}", file=sys.stderr)
-        time.sleep(POLL_SECONDS)
+        with named_task(f"Waiting, since {reason}"):
+            time.sleep(POLL_SECONDS)
 
 
 def _why_restart_pends(unit: UnitState | None, status: NodeStatus) -> str:

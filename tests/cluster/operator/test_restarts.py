@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -129,14 +130,15 @@ OF_0_8_0 = replace(HEALTHY, kvshim_version=None)
 
 
 def test_wait_outlasts_a_pending_restart_and_the_old_process(service, monkeypatch, capsys):
-    monkeypatch.setattr(status_wait, "QUIET_SECONDS", 0)
+    tasks = []
+    monkeypatch.setattr(status_wait, "named_task", lambda title: nullcontext(tasks.append(title)))
     restart = [("7", HEALTHY), ("7", None), ("7", None), ("", seen("VVx"))]
     service.moments = [("", OF_0_8_0), *restart, ("", HEALTHY)]
     assert service.wait() == 0
     assert not service.moments
-    out, err = capsys.readouterr()
+    out = capsys.readouterr().out
     assert (out[:4], out.count("\n")) == ("OK: ", 1)
-    old, pending, _stopped, voter = err.splitlines()
+    old, pending, *_stopped, voter = tasks
     assert says(old, wording("restarts.other_version", "systemctl restart kvshim"))
     assert says(pending, wording("restarts.pending"))
     assert says(voter, unreachable("c"))
