@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from kvshim.base.text import shell
 from kvshim.config.backup_url import BackupUrl
 from kvshim.config.errors import ConfigError
 from kvshim.config.normalize import CONFIG_FILE_VARIABLE, normalize_variable, resolve_data_dir
@@ -75,11 +76,11 @@ def is_node_of_setup() -> bool:
     return service_setting("setup-for") not in ("", SetupFor.NONE.value)
 
 
-def backup_command(destination: str) -> tuple[str, str]:
+def backup_command(destination: Path | str) -> tuple[str, str]:
     """The command that turns on the service's backups, and where to run it."""
     if is_node_of_setup():
-        return f"kvshim setup --backup-to={destination}", "on one member"
-    return f"kvshim install-service --backup-to={destination}", "on every member"
+        return f"kvshim setup --backup-to={shell(destination)}", "on one member"
+    return f"kvshim install-service --backup-to={shell(destination)}", "on every member"
 
 
 def service_data_dir() -> Path:

@@ -228,7 +228,7 @@ def _backups_in(status: NodeStatus) -> CheckLine | None:
     """None while backups are catching up."""
     reports = status.view.backups or ()
     if not reports:
-        command, where = backup_command(shell(LOCAL_BACKUPS))
+        command, where = backup_command(LOCAL_BACKUPS)
         return failed(
             f"Backups are off. Turn them on, {where}. This folder is lost with its machine;"
             " docs/backups.md shows how to encrypt them in a share or a bucket:",
