@@ -138,7 +138,7 @@ def test_wait_outlasts_a_pending_restart_and_the_old_process(service, monkeypatc
     assert not service.moments
     out = capsys.readouterr().out
     assert (out[:4], out.count("\n")) == ("OK: ", 1)
-    old, pending, *_stopped, voter = tasks
+    old, pending, _stopped, _still_stopped, voter = tasks
     assert says(old, wording("restarts.other_version", "systemctl restart kvshim"))
     assert says(pending, wording("restarts.pending"))
     assert says(voter, unreachable("c"))

@@ -202,12 +202,18 @@ async def test_advice_names_members_of_one_name_by_their_ids(tmp_path, capsys):
     assert says(capsys.readouterr().out, wording("diagnosis.bring_back", members="abc"))
 
 
+TURN_ON = (
+    "Continuous backups are off: to turn them on, run `kvshim {} --backup-to=FOLDER` on {} member,"
+    " or with s3://BUCKET/PATH"
+)
+
+
 @pytest.mark.parametrize("flags", [[], ["--watch"]])
 @pytest.mark.parametrize(
     ("service_dir", "variables", "advice"),
     [
-        (".", {"KVSHIM_SETUP_FOR": "k3s"}, "`kvshim setup --backup-to=FOLDER` on one member"),
-        (".", {}, "`kvshim install-service --backup-to=FOLDER` on every member"),
+        (".", {"KVSHIM_SETUP_FOR": "k3s"}, TURN_ON.format("setup", "one")),
+        (".", {}, TURN_ON.format("install-service", "every")),
         ("other", {"KVSHIM_SETUP_FOR": "k3s"}, BACKUP_ADVICE),
     ],
     ids=["setup", "install-service", "no service"],
@@ -227,4 +233,4 @@ def test_backup_advice_names_the_command_that_made_the_node(
     monkeypatch.setattr(service_variables, "service_variables", lambda: variables)
     with suppress(SystemExit):
         main(["status", *flags, f"--data-dir={tmp_path}"])
-    assert advice in capsys.readouterr().out
+    assert advice in capsys.readouterr().out.splitlines()
