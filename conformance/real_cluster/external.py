@@ -48,9 +48,7 @@ def check_cluster(lab: Lab, check: str = "package-check") -> None:
     wait_until(lambda: voters(lab.nodes[0]) == names, 180, every=2)
     for node in lab.nodes:
         node.follow(check)
-        journal = node.run("journalctl -u kvshim")
-        # systemd may retry a broken package while dpkg replaces its files.
-        assert journal.count("Traceback") == journal.count("from kvshim.cli.main import main")
+        assert node.run("journalctl -u kvshim").count("Traceback") == node.expected_tracebacks
     kubeadm.wait_ready(*lab.nodes)
     lab.nodes[0].wait(f"kubectl wait --for=condition=Ready node {' '.join(names)}")
     assert len(lab.nodes[0].run("kubectl get nodes -o name").split()) == len(names)

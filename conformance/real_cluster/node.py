@@ -49,6 +49,7 @@ class Node:
         self.number, self.name, self.address = number, f"node-{number}", address_of(number)
         self.folder = lab_folder / self.name
         self.disk = self.folder / "disk"
+        self.expected_tracebacks = 0
         self._network = network
         self._process: subprocess.Popen | None = None
         self._init: int | None = None
