@@ -239,6 +239,16 @@ def test_a_stopped_store_without_times_is_named_and_hides_secrets(page, ui, shop
     assert [each for each in PASSWORDS if each in page.content()] == []
 
 
+def test_keys_move_the_slider_while_its_bars_are_loading(page, ui, expect):
+    sign_in(page, ui)
+    page.route("**/api/activity*", lambda _route: None)
+    page.keyboard.press("[")  # a revision widens the period to all of history
+    page.wait_for_selector("#timeline[aria-busy]")
+    page.keyboard.type("[[")
+    newest = ui.get("reach")["newest"]["revision"]
+    assert page.url.endswith(f"revision={newest - 3}")
+
+
 def test_a_gap_in_the_backups_is_drawn_and_said(page, tmp_path, expect):
     async def back_up():
         with closing(WatchedSource(tmp_path / "source", await Folder.open(place))) as source:

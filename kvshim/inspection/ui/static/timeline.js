@@ -28,12 +28,12 @@ export async function showTimeline(now) {
   }
 }
 
-/** Moves the slider by some bars. */
+/** Moves the slider by some of the bars on the screen, even while others are loading. */
 export function step(bars) {
-  const slider = byId("slider");
-  if (!slider || !part.answer) return;
+  if (!drawn?.slider.isConnected) return;
+  const { activity, slider } = drawn;
   slider.value = Number(slider.value) + bars;
-  choose(part.answer, Number(slider.value));
+  choose(activity, Number(slider.value));
 }
 
 function drawReach({ origin, oldest, newest, gaps, notes }) {
