@@ -66,12 +66,18 @@ def config_of(*flags: str) -> Config:
 
 
 def test_last_backup_is_the_newest_record(tmp_path: Path) -> None:
+    (tmp_path / "lock").touch()
     assert last_backup(tmp_path) is None
     for revision in (7, 8):
         record_backup(tmp_path, BackupRecord(1_800_000_000.0, "recover", "/kept", revision))
     assert last_backup(tmp_path) == BackupRecord(1_800_000_000.0, "recover", "/kept", 8)
     (tmp_path / "last-backup.json").write_text("{")
     assert last_backup(tmp_path) is None
+
+
+def test_backup_is_not_recorded_in_an_emptied_directory(tmp_path: Path) -> None:
+    record_backup(tmp_path, BackupRecord(1_800_000_000.0, "backup-to", "/kept", 7))
+    assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.parametrize(
