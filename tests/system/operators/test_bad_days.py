@@ -29,8 +29,8 @@ def test_cluster_heals_or_its_advice_keeps_every_write(day, tmp_path):
 
 @pytest.mark.parametrize("name", ON_BAD_DAYS)
 def test_bad_day_reveals_the_planted_fault(name, tmp_path):
-    day, (edit, kind) = BAD_DAYS[name], ON_BAD_DAYS[name]
-    program = planted_program(tmp_path / "source", [edit])
+    day, (edits, kind) = BAD_DAYS[name], ON_BAD_DAYS[name]
+    program = planted_program(tmp_path / "source", edits)
     with formed_fleet(tmp_path, day.size, program) as fleet, pytest.raises(Fault) as found:
         live_through(day, fleet)
     assert found.value.kind == kind, found.value

@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import replace
+from itertools import chain
 
 from tests.support.sections import section
 from tests.system.operators.planted import ON_BAD_DAYS
@@ -11,8 +12,8 @@ from tests.system.weeks.verdicts import Broken, Result, Verdict
 
 
 def test_every_bug_applies_to_the_source():
-    edits = [edit for bug in BUGS.values() for edit in bug.edits]
-    for edit in (*edits, *(edit for edit, _ in ON_BAD_DAYS.values())):
+    groups = [*(bug.edits for bug in BUGS.values()), *(edits for edits, _ in ON_BAD_DAYS.values())]
+    for edit in chain(*groups):
         compile(edit.applied(), edit.file, "exec")
 
 
