@@ -12,8 +12,8 @@ from tests.support.terminal import lines_in
 
 
 def status_with(directory, capsys, **recorded):
-    change_member(directory, lambda note: replace(note, member_id=1, cluster_id=2, **recorded))
     with (directory / "lock").open("w") as lock:  # as a node that is starting holds it
+        change_member(directory, lambda note: replace(note, member_id=1, cluster_id=2, **recorded))
         fcntl.flock(lock, fcntl.LOCK_EX)
         assert main(["status", f"--data-dir={directory}"]) == 1
     return capsys.readouterr().err

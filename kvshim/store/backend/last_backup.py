@@ -10,10 +10,8 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from kvshim.base.errors import StorageError, os_errors_as
-from kvshim.base.files import write_atomically
-from kvshim.store.backend.own_files import BACKUP_COPY, LOCK_NAME, remove_own
-from raft.paths import exists
+from kvshim.base.files import write_text_durably
+from kvshim.store.backend.own_files import BACKUP_COPY, is_emptied, remove_own
 
 RECORD_NAME: Final = "last-backup.json"
 
@@ -38,10 +36,8 @@ class BackupRecord:
 
 def record_backup(data_dir: Path, record: BackupRecord) -> None:
     """Replace the record in one step. Raises `StorageError`."""
-    path = data_dir / RECORD_NAME
-    with os_errors_as(StorageError, f"cannot write {path}"):
-        if exists(data_dir / LOCK_NAME):  # a directory that kubeadm has emptied must stay empty
-            write_atomically(path, json.dumps(asdict(record)).encode() + b"\n")
+    if not is_emptied(data_dir):
+        write_text_durably(data_dir / RECORD_NAME, json.dumps(asdict(record)) + "\n")
 
 
 def last_backup(data_dir: Path) -> BackupRecord | None:

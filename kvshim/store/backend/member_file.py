@@ -20,6 +20,7 @@ from typing import Annotated, Any, Final, get_args, get_origin, get_type_hints
 from kvshim.base.errors import NothingLeft, StartupError
 from kvshim.base.files import write_text_durably
 from kvshim.store.backend.datadir import RAFT_NAME
+from kvshim.store.backend.own_files import is_emptied
 from raft.paths import exists
 
 MEMBER_NAME: Final = "member.json"
@@ -290,13 +291,13 @@ def write_member(data_dir: Path, note: MemberNote) -> None:
 def change_member(data_dir: Path, change: Callable[[MemberNote], MemberNote]) -> MemberNote:
     """Write what `change` makes of the present content, and return it.
 
-    Writes nothing if it is equal. Use it with `dataclasses.replace`. Raises `StartupError`,
-    `StorageError`.
+    Writes nothing if it is equal, or the directory was emptied. Use it with `dataclasses.replace`.
+    Raises `StartupError`, `StorageError`.
     """
     with _lock:
         present = read_member(data_dir)
         changed = change(present or MemberNote())
-        if changed != present:
+        if changed != present and (present or not is_emptied(data_dir)):
             _write(data_dir, changed)
         return changed
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from kvshim.base.errors import EtcdDataFound, StartupError
+from kvshim.base.errors import EtcdDataFound, StartupError, StorageError, os_errors_as
 from kvshim.store.backend import schema
 from kvshim.store.backend.files import wal_of
 from raft.paths import exists, is_dir, is_file
@@ -106,6 +106,15 @@ def list_files(directory: Path) -> Listing:
         taken = {name for name in names - {BACKUPS_NAME} if _is_own_name(name)}
         found.conflicts = sorted(taken.union(found.conflicts))
     return found
+
+
+def is_emptied(directory: Path) -> bool:
+    """Has a running node's directory lost its `lock`? Raises `StorageError`.
+
+    `kubeadm reset` empties it before the node stops, and `kubeadm join` needs it to stay empty.
+    """
+    with os_errors_as(StorageError, f"cannot read {directory}"):
+        return not exists(directory / LOCK_NAME)
 
 
 def has_etcd_folder(directory: Path) -> bool:

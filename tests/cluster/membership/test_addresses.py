@@ -215,6 +215,7 @@ async def test_a_member_with_a_certificate_does_not_move_to_where_none_is_asked_
 
 
 def own_address(cluster: Cluster, tmp_path: Any, *urls: str) -> OwnAddress:
+    (tmp_path / "lock").touch()
     flags = [f"--initial-advertise-peer-urls={','.join(urls)}"] if urls else []
     return OwnAddress(tmp_path, config_of(flags), cluster.registry)
 
@@ -243,6 +244,7 @@ async def test_a_flag_from_before_anything_was_noted_is_no_move(tmp_path):
 
 
 async def test_listen_address_is_announced_and_is_no_move(tmp_path):
+    (tmp_path / "lock").touch()
     cluster = Cluster(started=(1, 2))
     flags = [f"--initial-advertise-peer-urls={url(1)}"]
     for listens, hint in (

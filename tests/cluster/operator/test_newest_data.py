@@ -81,6 +81,7 @@ def test_start_is_advised_only_if_it_gets_the_newest_data():
 def test_command_stops_and_starts_the_service_only_for_its_directory(parent, tmp_path, monkeypatch):
     (tmp_path / "cgroup").write_text(f"0::{parent}/kvshim.service\n")
     monkeypatch.setattr("kvshim.base.launch._CGROUP", tmp_path / "cgroup")
+    (tmp_path / "lock").touch()
     node_setup.NodeSetup.of(config_of(tmp_path)).record(tmp_path)
     setup = node_setup.NodeSetup.recorded(tmp_path)
     commands = advised(replace(OWN, machine=own_machine(tmp_path, setup)))

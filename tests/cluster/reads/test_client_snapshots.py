@@ -53,6 +53,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 def directory(tmp_path: Path) -> Path:
     """The directory of the snapshot files."""
     (tmp_path / "files").mkdir()
+    (tmp_path / "files/lock").touch()
     return tmp_path / "files"
 
 
@@ -96,7 +97,7 @@ async def test_snapshot_pieces_have_remaining_bytes_and_a_checksum(
     (tmp_path / "s.db").write_bytes(data)
     assert len(versions(tmp_path / "s.db")) == 100
     await wait_open(directory, 0)
-    assert os.listdir(directory) == ["last-backup.json"]
+    assert sorted(os.listdir(directory)) == ["last-backup.json", "lock"]
     noted = last_backup(directory)
     assert noted is not None
     assert (noted.kind, noted.path, noted.revision) == (
@@ -111,7 +112,7 @@ async def test_further_snapshots_wait_for_their_turn(snapshots: Snapshots, direc
     for pieces in held:
         await anext(pieces)
     assert open_files(directory) == SNAPSHOTS_MAX
-    assert os.listdir(directory) == []  # the files have no names, so a crash leaves none behind
+    assert os.listdir(directory) == ["lock"]  # the files have no names, so a crash leaves none
     async with aclosing(snapshots.send(PIECE_BYTES, "me")) as pieces:
         waiting = asyncio.ensure_future(anext(pieces))
         await asyncio.wait([waiting], timeout=0.2)

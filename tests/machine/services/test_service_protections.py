@@ -47,7 +47,8 @@ def install(saved, monkeypatch):
 
 
 def has_served(data):
-    (data / "raft.db").touch()
+    for name in ("lock", "raft.db"):
+        (data / name).touch()
     NodeSetup(service_dir=str(data)).record(data)
 
 
@@ -93,7 +94,8 @@ def test_flag_beside_a_config_file_is_refused(install, tmp_path, data):
 def test_restored_data_and_a_join_by_flags_refuse_nothing(install, data):
     listed = "--initial-cluster=default=http://localhost:2380,b=http://b:2380"
     assert install(BUCKET, "--initial-cluster-state=existing", listed) == {}
-    (data / "raft.db").touch()
+    for name in ("lock", "raft.db"):
+        (data / name).touch()
     write_member(data, MemberNote(began=Began.RESTORED))
     assert install(BUCKET) == {}
 

@@ -34,6 +34,7 @@ def config(directory: Path, *flags: str) -> Config:
 
 
 def test_unfinished_log_move_changes_no_configuration(tmp_path: Path) -> None:
+    (tmp_path / "lock").touch()
     given = config(tmp_path)
     record_move(tmp_path, "one", ADDRESS, moved=False)
     assert recorded_move(tmp_path) == MoveNote("one", ADDRESS)
@@ -80,6 +81,7 @@ def test_front_end_keeps_the_members_detected_address(tmp_path: Path) -> None:
 
 
 def test_moved_log_is_not_looked_for_in_the_default_schema(tmp_path: Path) -> None:
+    (tmp_path / "lock").touch()
     record_move(tmp_path, "one", with_schema(ADDRESS, "blue"), moved=True)
     found = follow_moved_log(config(tmp_path), tmp_path)
     assert (found.datastore_endpoint, found.datastore_schema) == (ADDRESS, "blue")

@@ -50,8 +50,14 @@ def test_member_file_keeps_unknown_fields(tmp_path: Path):
 
 
 def test_member_file_change_without_file_starts_empty(tmp_path: Path):
+    (tmp_path / "lock").touch()
     changed = change_member(tmp_path, lambda present: replace(present, running=True))
     assert changed == MemberNote(running=True) == read_member(tmp_path)
+
+
+def test_member_file_is_not_created_in_an_emptied_directory(tmp_path: Path):
+    change_member(tmp_path, lambda present: replace(present, running=True))
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_member_file_is_not_rewritten_without_change(tmp_path: Path):

@@ -48,6 +48,19 @@ def test_removed_follower_ends_and_does_not_start_again(form: FormCluster) -> No
     require_gone(cluster, gone)
 
 
+def test_removed_member_leaves_an_emptied_directory_empty(form: FormCluster) -> None:
+    """`kubeadm reset` may empty it before the member has heard of its removal."""
+    cluster = form(3)
+    gone, other = cluster.followers()
+    gone_id = own_id(gone)
+    for path in gone.data_dir.iterdir():
+        path.unlink()
+    with client(other.target) as etcd:
+        remove(etcd, gone_id)
+    assert exit_code_of(gone) == 0
+    assert list(gone.data_dir.iterdir()) == []
+
+
 def test_removed_leader_ends_once_another_member_leads(form: FormCluster) -> None:
     cluster = form(2)
     gone = cluster.wait_leader()
