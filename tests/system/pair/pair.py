@@ -1,6 +1,5 @@
 """Two real members with a backup destination as their tie-breaker. Test's thread."""
 
-import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -29,12 +28,9 @@ MEMORY = Path("/dev/shm")
 @contextmanager
 def shared_folder() -> Iterator[Path]:
     """A destination on another file system than the data. Its parent is removed afterwards."""
-    parent = Path(tempfile.mkdtemp(prefix="kvshim-pair-", dir=MEMORY))
-    try:
-        (parent / "share").mkdir()
-        yield parent / "share"
-    finally:
-        shutil.rmtree(parent)
+    with tempfile.TemporaryDirectory(prefix="kvshim-pair-", dir=MEMORY) as parent:
+        (share := Path(parent, "share")).mkdir()
+        yield share
 
 
 @contextmanager
