@@ -158,7 +158,8 @@ class Components:
         """The shutdown steps, in order. `stop_listening` lets running calls finish."""
         context = self.context
         return (
-            self._resign,  # first, so that another member leads while this one still answers
+            self.tie_breaker.renew_before_stop,
+            self._resign,  # early, so that another member leads while this one still answers
             self.leases.stop,
             self.expiry_log.stop,
             self.integrity.stop,

@@ -39,6 +39,7 @@ from kvshim.base.spawner import start_spawner
 from kvshim.base.threads import start_pool
 from kvshim.cluster.membership.duplicate_member import RunRefused, was_refused
 from kvshim.cluster.membership.removal import refuse_removed
+from kvshim.cluster.tie_breaker.component import RENEW_SECONDS_MAX
 from kvshim.config.model import Config
 from kvshim.logs import LogEvent, Logger, NodeLog
 from kvshim.metrics.runtime import Sampler
@@ -398,6 +399,7 @@ class _Run:
         self._starts_again = parts.move.has_moved or is_outdated
         if not self._starts_again:  # after STOPPING=1 systemd waits for the process to end
             self._shutdown.begin()
+            self._shutdown.allow(RENEW_SECONDS_MAX if parts.tie_breaker.enabled else 0.0)
             notify(STOPPING)
         self._logger.info(LogEvent.STOPPING)
         grace_seconds = 0.0 if self._failure is not None or is_outdated else DRAIN_SECONDS

@@ -66,7 +66,7 @@ class Shutdown:
         self.allow(_NOTIFY_SECONDS)
 
     def allow(self, seconds: float) -> None:
-        """The node has stopped in time; give the process this much longer to exit."""
+        """Give the process this much longer to exit."""
         self._extra_seconds += seconds
 
     def abort(self, error: Exception) -> NoReturn:

@@ -22,8 +22,12 @@ from kvshim.cluster.tie_breaker.reports import CHECK_SECONDS, REPORT_SECONDS, Pa
 from raft.interface import LogError, MemberId
 from raft.transport import CallRefused
 
+RENEW_SECONDS_MAX: Final = 8.0
+"""For the renewal before a stop, which takes about 30 syncs. With the rest of the stop, this must
+fit into the unit's `TimeoutStopSec`."""
+
 STOP_SECONDS: Final = 1.5
-"""For each of the two steps of a member that stops."""
+"""For the claim of the partner of a member that stops."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,18 +76,21 @@ class TieBreaker:
         finally:
             self._not_running = "it is stopping"
 
-    async def resign(self) -> None:
-        """Transfer leadership before a stop, and let the partner continue alone.
+    @property
+    def _has_partner(self) -> bool:
+        return bool(self.pair.ballots) and self.pair.partner in self._peers.reached()
 
-        A partner that has just returned needs a new ballot for that.
-        """
-        has_partner = self.pair.ballots and self.pair.partner in self._peers.reached()
+    async def renew_before_stop(self) -> None:
+        """A partner that has just returned needs a new ballot to continue alone."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(STOP_SECONDS):
-                while has_partner and await self.renewal.step():
+            async with asyncio.timeout(RENEW_SECONDS_MAX):
+                while self._has_partner and await self.renewal.step():
                     pass
+
+    async def resign(self) -> None:
+        """Transfer leadership before a stop, and let the partner continue alone."""
         await self._context.log.resign()
-        if has_partner:
+        if self._has_partner:
             with suppress(OSError, CallRefused, LogError):
                 await self._peers.calls.ask(self.pair.partner, PARTNER_STOPS, None, STOP_SECONDS)
 

@@ -125,6 +125,7 @@ async def test_members_stop_in_turn_without_a_pause(pair, leader, follower):
     for stops, stays in ((leader, follower), (follower, leader), (follower, leader)):
         stops.box.sent.clear()
         await stops.end_tasks()
+        await stops.tie_breaker.renew_before_stop()
         await stops.tie_breaker.resign()
         await stops.kill()
         assert await stays.writes(0.3)
@@ -141,6 +142,7 @@ async def test_winner_that_stops_renews_for_a_partner_that_has_just_returned(
     assert await leader.writes(5)
     await leader.end_tasks()
     follower.start()
+    await leader.tie_breaker.renew_before_stop()
     await leader.tie_breaker.resign()
     await leader.kill()
     assert await follower.writes(0.3)
@@ -150,7 +152,9 @@ async def test_winner_that_stops_renews_for_a_partner_that_has_just_returned(
 async def test_members_that_stop_together_leave_the_ballot_unspent(pair, leader, follower):
     await leader.end_tasks()
     await follower.end_tasks()
+    await leader.tie_breaker.renew_before_stop()
     await leader.tie_breaker.resign()
+    await follower.tie_breaker.renew_before_stop()
     await follower.tie_breaker.resign()
     await leader.kill()
     await sleep(5)

@@ -144,6 +144,29 @@ def test_member_may_stop_as_soon_as_its_partner_passes_readyz(pair: Pair, seed: 
 
 
 @NIGHTLY
+@pytest.mark.alone
+def test_winner_on_a_slow_disk_renews_the_ballot_before_it_stops(
+    form_pair: FormPair, tmp_path: Path
+) -> None:
+    def prepare(member: Member) -> None:
+        member.program = PROGRAM
+        member.environment = {**Pace(0, 0).environment(), FILE: str(tmp_path / "sync-ms")}
+
+    pair = form_pair(prepare=prepare)
+    pair.turn_on()
+    winner, other = pair.leader_and_follower()
+    other.stop()
+    pair.wait_writable(winner)
+    pair.restart(other)
+    (tmp_path / "sync-ms").write_text("100")
+    other.wait_started(lambda: other.page("/readyz")[0] == 200)
+
+    winner.stop()
+
+    pair.wait_writable(other, 20)
+
+
+@NIGHTLY
 @pytest.mark.parametrize("returning", [ROLES, ROLES[:1], ROLES[1:]], ids="-".join)
 def test_power_cut_of_both(machines: Pair, returning: tuple[str, ...], seed: int) -> None:
     with checked_load(machines, seed) as traffic:
