@@ -399,7 +399,7 @@ class _Run:
         self._starts_again = parts.move.has_moved or is_outdated
         if not self._starts_again:  # after STOPPING=1 systemd waits for the process to end
             self._shutdown.begin()
-            self._shutdown.allow(RENEW_SECONDS_MAX if parts.tie_breaker.enabled else 0.0)
+            self._shutdown.allow(RENEW_SECONDS_MAX if parts.tie_breaker.pair.ballots else 0.0)
             notify(STOPPING)
         self._logger.info(LogEvent.STOPPING)
         grace_seconds = 0.0 if self._failure is not None or is_outdated else DRAIN_SECONDS

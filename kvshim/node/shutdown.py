@@ -16,7 +16,8 @@ from kvshim.base.advice import ERROR_PREFIX
 from kvshim.logs import LogEvent, NodeLog
 
 STOP_SECONDS_MAX: Final = 10.0
-"""More than the limits of a shutdown's steps together: resigning, draining and the last backup."""
+"""More than the limits of a shutdown's steps together: resigning, draining and the last backup.
+A pair's renewal gets its own time."""
 
 _NOTIFY_SECONDS: Final = 20.0
 """More than `notifications.not_serving.SEND_SECONDS_MAX`."""
@@ -80,9 +81,11 @@ class Shutdown:
         signal.sigwait(_SIGNALS)
         self._begun = True
         self._stop()
-        time.sleep(STOP_SECONDS_MAX)
-        time.sleep(self._extra_seconds)
-        self._log.logger.error(LogEvent.STOP_FORCED, after_seconds=STOP_SECONDS_MAX)
+        waited = 0.0
+        while (limit := STOP_SECONDS_MAX + self._extra_seconds) > waited:
+            time.sleep(limit - waited)
+            waited = limit
+        self._log.logger.error(LogEvent.STOP_FORCED, after_seconds=waited)
         self.exit_now(LogEvent.STOP_FORCED)
 
     def replace_process(self, execute: Callable[[], None]) -> None:
