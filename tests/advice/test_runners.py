@@ -101,6 +101,7 @@ def commands(runner, folder):
 
     def recover():
         data.mkdir(mode=0o700)
+        (data / "lock").touch()
         if runner == "service":
             change_member(data, lambda note: replace(note, setup={"service_dir": str(data)}))
         recover_member(store, data)

@@ -142,6 +142,7 @@ async def test_replaced_key_stays_refused_after_a_failed_save_and_a_restart(site
     second = await site.add(signed_ahead=-2 * YEAR)
     old = await site.copy_of(second)
     await second.keeper.step()
+    (data_dir / "lock").touch()
     (data_dir / "member.json.tmp").mkdir()
     saving = asyncio.create_task(first.trust.run())
     await async_wait_until(lambda: LogEvent.PEER_CERTIFICATES_NOT_RECORDED in first.lines.text, 30)

@@ -43,6 +43,7 @@ def nas(tmp_path, monkeypatch):
             await source.copy()
             source.store.commit_pending()
             shutil.copytree(source.directory, tmp_path / "stale")
+            (tmp_path / "stale/lock").touch()
             source.write(5)
             await source.send()
 
